@@ -86,7 +86,9 @@ impl Options {
             return None;
         }
         if let Some(hosts) = var("TRINE_HOST") {
-            return Self::anonymous_at(&hosts, false, var);
+            let files = crate::credentials::named_files(var);
+            let has_joined = files.iter().any(|file| crate::join::record::is_record(file));
+            return Self::anonymous_at(&hosts, false, var).filter(|_| !has_joined);
         }
         // `CODEMETER_HOST` may be meant for other software, so discovery follows it.
         let named = var("CODEMETER_HOST").and_then(|hosts| Self::anonymous_at(&hosts, false, var));

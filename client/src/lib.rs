@@ -123,13 +123,13 @@ pub use lease::{Consumed, Grant, InvalidRequest, LeaseId, LogPlace, Place, Renew
 pub use operator::{AtNode, Operator};
 pub use options::{Options, OptionsError};
 pub use request::Item;
+#[doc(hidden)]
+pub use seat::check::Explanation;
 pub use seat::{Details, Loss, Seat, Standing};
 #[doc(hidden)]
 pub use seat::{Recovery, Resumed};
 #[doc(hidden)]
 pub use server::attempt;
-#[doc(hidden)]
-pub use sources::check::Explanation;
 pub use wire::v2::{Product, ProductHolder as Holder};
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -1,5 +1,6 @@
 //! A seat: renews itself, says how it stands, and is given back when dropped.
 
+pub(crate) mod check;
 mod combined;
 mod idle;
 mod keeper;

@@ -384,3 +384,27 @@ pub(crate) fn no_server(product: &str) -> Failure {
     );
     Failure::new(Outcome::Refused, Reason::UnknownProduct, message)
 }
+
+/// Adds why this machine did not serve. That is the whole cause if no server has the product, or
+/// if its seats are only taken and the servers will never serve.
+pub(crate) fn explain(server: &mut Failure, causes: Vec<Failure>) {
+    let Some(cause) = causes.into_iter().min_by_key(|it| distance(it.reason)) else { return };
+    let is_whole = match server.reason {
+        Reason::UnknownProduct => cause.reason != Reason::UnknownProduct,
+        reason => cause.reason.is_busy() && !may_pass(reason) && !reason.is_not_allowed(),
+    };
+    if is_whole {
+        *server = cause;
+    } else {
+        let cause = common::code::untag(&cause.message);
+        server.message = format!("{} (on this machine: {cause})", server.message);
+    }
+}
+
+/// Whether a later request may be granted although this one was refused.
+pub(crate) fn may_pass(reason: Reason) -> bool {
+    reason.is_outage()
+        || reason.is_busy()
+        || crate::retry::is_wrong_time(reason)
+        || matches!(reason, Reason::Withdrawn | Reason::LeaseEnded | Reason::NoSuchLease)
+}

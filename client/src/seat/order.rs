@@ -17,7 +17,8 @@ use crate::clock::Moment;
 use crate::error::{CallError, Failure, Reason};
 use crate::request;
 use crate::retry;
-use crate::source::{Held, Kind, Offer, distance, is_other_edition};
+use crate::source::{Held, Kind, Offer, is_other_edition};
+pub(crate) use crate::source::{explain, may_pass};
 
 /// How long before a borrow ends its seat looks for another source.
 pub(super) const HANDOVER: Duration = Duration::from_secs(10);
@@ -266,22 +267,6 @@ pub(crate) fn is_uncharged(error: &CallError, is_repeat: bool) -> bool {
     }
 }
 
-/// Adds why this machine did not serve. That is the whole cause if no server has the product, or
-/// if its seats are only taken and the servers will never serve.
-pub(crate) fn explain(server: &mut Failure, causes: Vec<Failure>) {
-    let Some(cause) = causes.into_iter().min_by_key(|it| distance(it.reason)) else { return };
-    let is_whole = match server.reason {
-        Reason::UnknownProduct => cause.reason != Reason::UnknownProduct,
-        reason => cause.reason.is_busy() && !may_pass(reason) && !reason.is_not_allowed(),
-    };
-    if is_whole {
-        *server = cause;
-    } else {
-        let cause = common::code::untag(&cause.message);
-        server.message = format!("{} (on this machine: {cause})", server.message);
-    }
-}
-
 /// Adds what another server has answered, unless it does not have the product.
 pub(crate) fn mention(closest: &mut Failure, server: &str, other: &Failure) {
     if other.reason != Reason::UnknownProduct {
@@ -291,12 +276,4 @@ pub(crate) fn mention(closest: &mut Failure, server: &str, other: &Failure) {
         let cause = fact.map_or(&*cause, |(fact, _)| fact);
         closest.message = format!("{} (at {server}: {cause})", closest.message);
     }
-}
-
-/// Whether a later request may be granted although this one was refused.
-pub(super) fn may_pass(reason: Reason) -> bool {
-    reason.is_outage()
-        || reason.is_busy()
-        || retry::is_wrong_time(reason)
-        || matches!(reason, Reason::Withdrawn | Reason::LeaseEnded | Reason::NoSuchLease)
 }

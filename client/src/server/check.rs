@@ -1,5 +1,7 @@
 //! Asks a server whether it would grant a request.
 
+use std::time::Duration;
+
 use wire::seats::SeatRequest;
 use wire::v2::sources_client::SourcesClient;
 use wire::v2::{CheckAcquireReply, SourceAnswer};
@@ -8,9 +10,11 @@ use super::Server;
 use crate::connection::origin;
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::patience::Patience;
-use crate::seat::order::PAUSE;
 use crate::source::{Ask, answer, is_other_root, unknown_product};
 use crate::sources::check::verdict;
+
+/// Between two questions to an agent whose server is silent.
+const PAUSE: Duration = Duration::from_secs(1);
 
 impl Server {
     /// One answer, or one for each source of an agent.

@@ -1,70 +1,23 @@
-//! A dry run of a start, for `trine why`. It is the start's own search, with the same deadlines,
-//! but each source only says what it would answer.
+//! What a source would answer to a request, without taking a seat.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use license::content::ContentKey;
-use tokio_util::task::AbortOnDropHandle;
 use wire::v1;
 use wire::v2::{OfferedFeatures, SourceAnswer};
 
-use super::Sources;
 use crate::clock::Moment;
 use crate::error::{AcquireError, CallError, Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::{Grant, LeaseId};
-use crate::seat::{Search, order};
-use crate::source::{Ask, Held, Kind, Lease, Source, distance_among, no_server};
+use crate::source::{Ask, Held, Kind, Lease, Source, distance_among, explain, no_server};
 use crate::task::Boxed;
 use crate::{lock, request};
 
 /// The last answer for each product and source. An agent gives one for each of its own sources.
 pub(crate) type Answers = Mutex<BTreeMap<(String, usize), Vec<SourceAnswer>>>;
-
-/// What a start would come to.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct Explanation {
-    /// The start's error, if any.
-    pub result: Result<(), AcquireError>,
-    /// Each product with the answer of each source, in the order of their use.
-    pub answers: Vec<(String, SourceAnswer)>,
-}
-
-impl Sources {
-    pub(crate) async fn check(self: &Arc<Self>, ask: Ask) -> Explanation {
-        let (ask, mut tasks) = (Ask { wait: Duration::ZERO, ..ask }, Vec::new());
-        // The search stops at the first grant, but all sources are listed.
-        for item in request::lines(&ask.request) {
-            for source in 0..self.all.len() {
-                let sources = Arc::clone(self);
-                let mut ask = Ask { request: request::only(&ask.request, item), ..ask.clone() };
-                // A silent source that the start would not need must not delay the result.
-                ask.patience = ask.patience.min(self.core.answer_within);
-                ask.extension = Duration::ZERO;
-                let task = tokio::spawn(async move { sources.all[source].check(&ask).await });
-                tasks.push(((item.product.clone(), source), AbortOnDropHandle::new(task)));
-            }
-        }
-        let searched = Arc::<Answers>::default();
-        let ask = Ask { answers: Some(Arc::clone(&searched)), ..ask };
-        let search =
-            Search { sources: self, ask, limits: Default::default(), may_sync: true, retry: None };
-        let found: Boxed<'_, _> = Box::pin(search.run());
-        let result = found.await.map(drop);
-        let (mut searched, mut answers) = (std::mem::take(&mut *lock(&searched)), Vec::new());
-        for (key, task) in tasks {
-            let answered = match searched.remove(&key) {
-                Some(answered) => answered,
-                None => task.await.unwrap_or_default(),
-            };
-            answers.extend(answered.into_iter().map(|answer| (key.0.clone(), answer)));
-        }
-        Explanation { result, answers }
-    }
-}
 
 /// What [`Source::take`] would return. The leases hold nothing.
 pub(crate) async fn dry_run(
@@ -114,7 +67,7 @@ pub(crate) fn verdict(answers: &[SourceAnswer], product: &str) -> Result<Offered
     let has_outage = servers.iter().any(|it| it.reason.is_outage());
     let closest = servers.into_iter().min_by_key(|it| distance_among(it, has_outage));
     let mut closest = closest.unwrap_or_else(|| no_server(product));
-    order::explain(&mut closest, others);
+    explain(&mut closest, others);
     Err(closest)
 }
 
