@@ -37,6 +37,8 @@ internal static class Host
                 AppDomain.CurrentDomain.ProcessExit -= OnExit;
                 AppDomain.CurrentDomain.ProcessExit += OnExit;
                 Exit.Cancel();
+                // A handler may join a thread that works for as long as it has its seat.
+                System.Threading.Tasks.Task.Delay(TimeSpan.FromSeconds(60)).GetAwaiter().OnCompleted(Registry.CloseAll);
             };
         }
 #else

@@ -59,6 +59,26 @@ EXIT_HANDLERS = {
         'atexit.register(lambda: client.seat("cad-pro").check() and print("saved"))\n',
     ),
 }
+# Each handler ends only when the seat does, which releases up to 0.1.4 brought about at once.
+ENDLESS_HANDLERS = {
+    "java": """
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+          while (seat.isUsable()) java.util.concurrent.locks.LockSupport.parkNanos(100_000_000);
+        }));
+        """,
+    "dotnet": """
+        AppDomain.CurrentDomain.ProcessExit += (_, _) =>
+        {
+            while (seat.IsUsable) System.Threading.Thread.Sleep(100);
+        };
+        """,
+    "python": "import atexit, signal, time\n"
+    "signal.signal(signal.SIGTERM, lambda *_: sys.exit())\n"
+    "@atexit.register\n"
+    "def work():\n"
+    '    own = client.seat("cad-pro")\n'
+    "    while own.usable: time.sleep(0.1)\n",
+}
 # These two run their handlers while the loop of work is still waiting for its seat.
 CONCURRENT_EXITS = [it for it in ("java", "dotnet") if it in sdk.LANGUAGES]
 
@@ -183,3 +203,18 @@ def test_a_shutdown_releases_the_seat_after_the_last_work(
     program.terminate()
     assert program.stdout.read() == "saved\n"
     assert not sdk.held(cluster)
+
+
+def test_an_exit_handler_that_works_until_its_seat_ends_does_not_hang(
+    cluster: Cluster, examples: dict[str, Command], start: Start
+) -> None:
+    programs = [
+        start(build(cluster, it, "endless", EXIT_HANDLERS[it][0], handler), cluster.app_env)
+        for it, handler in ENDLESS_HANDLERS.items()
+        if it in examples
+    ]
+    for program in programs:
+        program.terminate()
+    assert running_after(STOP_SECONDS, programs) == programs
+    assert not running_after(120, programs)
+    eventually(lambda: not sdk.held(cluster))

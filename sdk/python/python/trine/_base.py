@@ -162,6 +162,7 @@ class BaseSeat:
 
     @property
     def state(self) -> State:
+        _exit.close_if_late()
         return State(self._seat.state())
 
     @property
@@ -192,6 +193,7 @@ class BaseSeat:
 
         Returns how long it stays usable without another renewal.
         """
+        _exit.close_if_late()
         return self._seat.check()
 
     def __eq__(self, other: object) -> bool:

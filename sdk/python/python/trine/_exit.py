@@ -10,6 +10,7 @@ from ._errors import ClosedError
 from ._native import Client
 
 _WAIT_SECONDS = 5
+_EXIT_SECONDS = 60
 _to_close: list[Client] = []
 # When the exit first put off closing a client.
 _began: float | None = None
@@ -35,8 +36,16 @@ def close_with(owner: object, client: Client) -> None:
 
 def check_wait(since: float) -> None:
     """An exit handler that joins a thread without a seat must not keep the process alive."""
+    close_if_late()
     if _began is not None and time.monotonic() > max(since, _began) + _WAIT_SECONDS:
         raise ClosedError("the process is exiting", "CANCELED")
+
+
+def close_if_late() -> None:
+    """An exit handler may also join a thread that works for as long as it has its seat."""
+    if _began is not None and time.monotonic() > _began + _EXIT_SECONDS:
+        for client in list(_to_close):
+            client.close()
 
 
 def _close(client: Client) -> None:
@@ -52,9 +61,8 @@ def _close(client: Client) -> None:
         client.close()
         return
     _began = _began or time.monotonic()
+    _to_close.append(client)
     if is_worker:
         # A worker would join its threads only afterward. This also ends those of idle executors.
         threading._shutdown()  # type: ignore[attr-defined]
         client.close()
-    else:
-        _to_close.append(client)

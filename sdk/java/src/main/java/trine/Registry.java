@@ -13,6 +13,7 @@ final class Registry {
   private static final Set<Seat> HELD = new HashSet<>();
   private static final Set<Call> WAITS = Collections.newSetFromMap(new WeakHashMap<>());
   private static final long WAIT_AT_EXIT_MILLIS = 5000;
+  private static final long EXIT_MAX_MILLIS = 60_000;
 
   /** The C library closes these after the JVM has ended, so they must not be collected. */
   private static final List<TrineClient> CLOSING = new ArrayList<>();
@@ -82,10 +83,10 @@ final class Registry {
     Trine.THREADS.execute(Registry::cancelLongWaits);
   }
 
-  /** A hook that joins a thread without a seat would otherwise keep the JVM from exiting. */
+  /** A hook may join a thread that waits for a seat, or that works for as long as it has one. */
   private static void cancelLongWaits() {
     try {
-      while (true) {
+      for (long waited = 0; waited < EXIT_MAX_MILLIS; waited += WAIT_AT_EXIT_MILLIS) {
         List<Call> waits;
         synchronized (Registry.class) {
           waits = new ArrayList<>(WAITS);
@@ -93,6 +94,7 @@ final class Registry {
         Thread.sleep(WAIT_AT_EXIT_MILLIS);
         waits.forEach(Call::implCloseChannel);
       }
+      CLOSING.forEach(TrineClient::close);
     } catch (InterruptedException stopped) {
       Thread.currentThread().interrupt();
     }
