@@ -125,12 +125,11 @@ fn two_wrong_clocks_at_boot_move_no_date_while_the_third_is_on_its_way() {
     }
 }
 
-/// With the third node dead nobody contradicts two wrong clocks, once its word
-/// is ten minutes old; setting them right does not bring the date back, and the
-/// vendor's reset does.
+/// Two wrong clocks move the date once the third node has been down for ten minutes. Correcting
+/// them on the same day undoes the jump, so the vendor's reset is not needed.
 #[test]
-#[ignore = "a node's word counts for ten minutes, and no clock of a lease can be hurried"]
-fn a_date_that_two_wrong_clocks_carried_ahead_is_turned_back_by_the_vendor() {
+#[ignore = "slow; .ci/full runs it"]
+fn a_date_that_two_wrong_clocks_moved_ahead_returns_when_they_are_corrected() {
     let bench = Bench::new();
     let cluster = &bench.cluster;
     let caller = cluster.caller();
@@ -158,17 +157,10 @@ fn a_date_that_two_wrong_clocks_carried_ahead_is_turned_back_by_the_vendor() {
     let refusal = caller.refused(3, &["cluster", "clock-reset", &reset]);
     refusal.says(&["node-1", "node-2"]);
     clocks.iter().for_each(|clock| clock.is_off(0));
-    eventually("the doctor says that the date is ahead", || {
-        let (_, found) = examined(caller, &[]);
-        found.contains(&("DATE_AHEAD".into(), "cluster".into())).then_some(())
-    });
-    assert_eq!(caller.refused(3, &["acquire", "cad"]).reason, "LICENSE_EXPIRED");
+    eventually("the jump is undone", || (date_is_off(cluster).abs() < MINUTE).then_some(()));
+    serves(cluster, 1, "cad");
     cluster.restart_as(Server::Node(3), trine());
-    // Refused until heartbeats have told of the right clocks, and not spent by it.
-    eventually("the reset counts", || {
-        (caller.run(&["cluster", "clock-reset", &reset]).status.code() == Some(0)).then_some(())
-    });
     serves(cluster, 3, "cad");
     the_date_stays_right(cluster);
-    caller.refused(3, &["cluster", "clock-reset", &reset]).says(&["has been used"]);
+    caller.refused(3, &["cluster", "clock-reset", &reset]).says(&["nothing to reset"]);
 }
