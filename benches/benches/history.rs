@@ -2,7 +2,7 @@
 //!
 //! One entry grants, denies and takes back seats; the pages it gives are then
 //! made once more from their records, on the same machine in the same run, so
-//! that the two figures make a share. Figures are in docs/reference/performance.md.
+//! that the two figures make a share.
 
 mod stage;
 

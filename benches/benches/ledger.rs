@@ -1,7 +1,6 @@
 //! What an entry costs the ledger, with few leases alive and with many.
 //!
-//! The cost may grow with the logarithm of the leases and no faster. Figures are in
-//! docs/reference/performance.md.
+//! The cost may grow with the logarithm of the leases and no faster.
 
 mod stage;
 
