@@ -3,12 +3,9 @@
 
 mod relay;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
-use futures_util::future::try_join;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use rest::idle::Activity;
@@ -27,8 +24,6 @@ use crate::leases::Leases;
 /// The limits of a node.
 const MESSAGE_BYTES_MAX: usize = 32_768;
 const SESSION_CALLS_MAX: usize = 256;
-/// How long a server that is down may delay the start of a program with a node-locked license.
-const LISTING_WAIT: Duration = Duration::from_secs(1);
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -166,25 +161,6 @@ impl Grpc {
         Ok(self.server(request)?.unwrap_or(&self.0.client))
     }
 
-    /// Whether a caller that pins `roots` must address the only server by name. On the agent's own
-    /// route, another vendor's node-locked product hides a server's product of the same name.
-    async fn needs_direct_route(&self, roots: &[Vec<u8>]) -> bool {
-        let (client, Some((_, server))) = (&self.0.client, self.1.first()) else { return false };
-        match client.count_local_by_vendor(roots) {
-            (_, 0) => return false,
-            (0, _) => return true,
-            // A caller that cannot read the store reaches its own license only on the agent's route.
-            _ => {}
-        }
-        let listings = try_join(client.products(), server.products());
-        let Ok(Ok((shown, served))) = tokio::time::timeout(LISTING_WAIT, listings).await else {
-            return false;
-        };
-        let is_pinned = |it: &&v2::Product| it.vendor_roots.iter().any(|root| roots.contains(root));
-        let shown = BTreeSet::from_iter(shown.iter().filter(is_pinned).map(|it| &it.name));
-        served.iter().filter(is_pinned).any(|it| !shown.contains(&it.name))
-    }
-
     async fn answer(
         self,
         caller: Caller,
@@ -253,8 +229,9 @@ impl v2::catalog_server::Catalog for Grpc {
     async fn products(&self, request: Request<v2::ProductsRequest>) -> Reply<v2::ProductsReply> {
         let whole = |products| v2::ProductsReply { products, next: String::new() };
         let (client, chosen) = (self.client(&request)?, self.server(&request)?);
-        let reply = match request.into_inner().page {
-            Some(page) => client.product_page(page).await,
+        let v2::ProductsRequest { page, vendor_roots } = request.into_inner();
+        let reply = match page {
+            Some(page) => client.product_page_under(page, &vendor_roots).await,
             None => client.products().await.map(whole),
         };
         let mut reply = Response::new(reply.map_err(upstream).map_err(status)?);
@@ -300,7 +277,7 @@ impl v2::sources_server::Sources for Grpc {
         request: Request<v2::ListServersRequest>,
     ) -> Reply<v2::ListServersReply> {
         let roots = request.into_inner().vendor_roots;
-        let has_several = self.1.len() > 1 || self.needs_direct_route(&roots).await;
+        let has_several = self.1.len() > 1;
         let names = (0..)
             .zip(&*self.1)
             .filter(|(_, (_, server))| has_several && server.may_be_of_vendor(&roots))

@@ -18,7 +18,7 @@ use wire::v2::Product;
 pub(crate) use self::agent::BehindAgent;
 use self::borrowed::Borrows;
 use self::local::Licenses;
-use self::server::{Server, pending_releases};
+use self::server::{Server, is_pinned, pending_releases};
 use self::source::{AcquireParams, Kind, Offer, Source};
 use crate::stores::borrow::store as borrow;
 use crate::stores::local::{Portal, Store};
@@ -123,14 +123,18 @@ impl Sources {
     }
 
     /// Lists the product `name`, or all products if it is empty. Each entry comes from the first
-    /// source that serves the product, and a bought license is preferred to a trial.
+    /// source that serves the product, and a bought license is preferred to a trial. An agent
+    /// passes the `roots` of its caller, so that another vendor's product does not hide theirs.
     ///
     /// A source that fails does not hide the products of others. Its error is returned with them.
     pub(crate) async fn products(
         self: &Arc<Self>,
         name: &str,
+        roots: &[Vec<u8>],
     ) -> Result<(Vec<Product>, Option<CallError>), CallError> {
-        let rank = |product: &Product| (product.state != "serving", product.trial);
+        let is_own = |product: &Product| is_pinned(roots, &product.vendor_roots);
+        let serves = |product: &Product| is_own(product) && product.state == "serving";
+        let rank = |product: &Product| (!is_own(product), !serves(product), product.trial);
         let (mut products, mut failed) = (BTreeMap::<String, Product>::new(), None);
         let mut has_answer = false;
         // A full listing asks all servers in parallel, so that their timeouts do not add up.
@@ -144,7 +148,7 @@ impl Sources {
         let mut tasks =
             Vec::from_iter((0..self.all.len()).filter(|_| is_parallel).map(list)).into_iter();
         for source in &self.all {
-            if !name.is_empty() && products.values().any(|it| rank(it) == (false, false)) {
+            if !name.is_empty() && products.values().any(|it| serves(it) && !it.trial) {
                 break;
             }
             let listed = match tasks.next() {
@@ -159,8 +163,9 @@ impl Sources {
                 Ok(listed) => {
                     has_answer |= source.kind() == Kind::Server && !listed.is_empty();
                     for product in listed {
-                        let is_better =
-                            |known: &Product| rank(&product) < rank(known) || rank(known).0;
+                        let is_better = |known: &Product| {
+                            rank(&product) < rank(known) || (is_own(&product) && !serves(known))
+                        };
                         if products.get(&product.name).is_none_or(is_better) {
                             products.insert(product.name.clone(), product);
                         }
@@ -170,7 +175,7 @@ impl Sources {
             }
         }
         match failed {
-            Some(error) if !has_answer && products.values().all(|it| rank(it).0) => Err(error),
+            Some(error) if !has_answer && !products.values().any(serves) => Err(error),
             _ => {
                 failed
                     .iter()

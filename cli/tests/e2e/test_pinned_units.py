@@ -1,5 +1,8 @@
 """Units come only from the pinned vendor, with a proof."""
 
+import time
+from concurrent.futures import ThreadPoolExecutor
+
 from agent_support import Agent
 from local_support import User, Vendor
 
@@ -61,6 +64,39 @@ def test_the_agent_serves_a_vendor_that_also_has_a_license_on_the_machine(cluste
         paid = user.json("units", "consume", "tint", 4, *pin)
         assert (paid["remaining"], paid["proved"]) == (remaining, True)
     assert 1_000 in [it.get("units_left") for it in machine.status()]
+
+
+def behind_two_vendors(cluster, tmp_path, product):
+    """A program and its agent's machine. Another vendor's license there has the same name as the
+    server's `product`, and the program's own vendor has a license of `viewer` there."""
+    cluster.license(product, "--seats", 3, "--units", 10)
+    machine, user = User(tmp_path / "machine"), User(tmp_path / "program")
+    Vendor(tmp_path / "other").license(machine, product, "--units", 1_000)
+    Vendor(tmp_path / "pinned", cluster.dir / "vendor").license(machine, "viewer", "--units", 50)
+    agent = Agent(cluster, product, env=cluster.app_env | {"TRINE_LOCAL_DIR": str(machine.store)})
+    user.env["TRINE_HOST"] = f"unix:{agent.socket}"
+    return user, machine
+
+
+def test_a_program_that_starts_in_an_outage_gets_its_own_vendors_product(cluster, tmp_path):
+    user, _ = behind_two_vendors(cluster, tmp_path, "glow")
+    pin = ("--vendor-root", cluster.vendor_root)
+    with ThreadPoolExecutor() as pool:
+        with cluster.frozen("node-1", "node-2", "node-3"):
+            paid = pool.submit(user.json, "units", "consume", "glow", 4, *pin, "--require-proof")
+            time.sleep(2)
+        assert (paid.result()["remaining"], paid.result()["proved"]) == (6, True)
+    assert "A start would succeed" in user.run("why", "glow", *pin).stdout
+    user.run("run", "glow", *pin, "--", "true")
+
+
+def test_a_container_uses_its_vendors_units_on_the_machine_in_an_outage(cluster, tmp_path):
+    user, machine = behind_two_vendors(cluster, tmp_path, "fade")
+    without_store = ["bwrap", "--dev-bind", "/", "/", "--tmpfs", machine.store]
+    consume = ("units", "consume", "--vendor-root", cluster.vendor_root)
+    with cluster.frozen("node-1", "node-2", "node-3"):
+        assert user.json(*consume, "viewer", 5, via=without_store)["remaining"] == 45
+    assert user.json(*consume, "fade", 5, via=without_store)["remaining"] == 5
 
 
 def test_two_vendors_programs_behind_the_agent_may_use_the_same_id(cluster, tmp_path):

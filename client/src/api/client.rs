@@ -104,12 +104,6 @@ impl Client {
         dirs.filter_map(|dir| Some(dir.to_str()?.to_owned())).collect()
     }
 
-    /// Returns the numbers of node-locked licenses under these vendor root digests, and under others.
-    #[doc(hidden)]
-    pub fn count_local_by_vendor(&self, roots: &[Vec<u8>]) -> (usize, usize) {
-        self.sources.local.as_ref().map(|store| store.count_by_vendor(roots)).unwrap_or_default()
-    }
-
     /// Returns `false` if the first server is a sign-in at a vendor whose root is not in `roots`.
     #[doc(hidden)]
     pub fn may_be_of_vendor(&self, roots: &[Vec<u8>]) -> bool {
@@ -305,7 +299,7 @@ impl Client {
     /// Like [`Client::products`], but lists only the product `name`, unless `name` is empty.
     #[doc(hidden)]
     pub async fn products_named(&self, name: &str) -> Result<Vec<crate::Product>, CallError> {
-        Ok(self.sources.complete().await.products(name).await?.0)
+        Ok(self.sources.complete().await.products(name, &[]).await?.0)
     }
 
     /// Like [`Client::products`], but also returns the error of a server that could not be listed.
@@ -313,14 +307,25 @@ impl Client {
     pub async fn products_so_far(
         &self,
     ) -> Result<(Vec<crate::Product>, Option<CallError>), CallError> {
-        self.sources.products("").await
+        self.sources.products("", &[]).await
     }
 
     /// Returns one page of the products, for the agent to pass on.
     #[doc(hidden)]
     pub async fn product_page(&self, page: v2::Page) -> Result<v2::ProductsReply, CallError> {
+        self.product_page_under(page, &[]).await
+    }
+
+    /// Like [`Client::product_page`], for a caller that pins the roots with these digests.
+    #[doc(hidden)]
+    pub async fn product_page_under(
+        &self,
+        page: v2::Page,
+        roots: &[Vec<u8>],
+    ) -> Result<v2::ProductsReply, CallError> {
         if !self.rpc.has_server || self.has_choice("") {
-            return Ok(v2::ProductsReply { products: self.products().await?, next: String::new() });
+            let (products, _) = self.sources.complete().await.products(&page.name, roots).await?;
+            return Ok(v2::ProductsReply { products, next: String::new() });
         }
         server::page(&self.rpc, page, self.rpc.default_deadline()).await
     }

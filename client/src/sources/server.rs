@@ -275,7 +275,7 @@ impl Source for Server {
 
 /// Returns whether a product with `product_roots` belongs to a pinned vendor. Release 0.1.2 lists
 /// no roots, so an empty list is accepted.
-fn is_pinned(pinned: &[Vec<u8>], product_roots: &[Vec<u8>]) -> bool {
+pub(super) fn is_pinned(pinned: &[Vec<u8>], product_roots: &[Vec<u8>]) -> bool {
     pinned.is_empty()
         || product_roots.is_empty()
         || pinned.iter().any(|root| product_roots.contains(root))
@@ -286,7 +286,7 @@ pub(crate) async fn page(
     page: Page,
     deadline: RetryDeadline,
 ) -> Result<ProductsReply, CallError> {
-    let request = &ProductsRequest { page: Some(page) };
+    let request = &ProductsRequest { page: Some(page), vendor_roots: rpc.context.root_digests() };
     rpc.call(deadline, |connection| async move {
         let mut catalog = CatalogClient::with_origin(connection, origin())
             .max_decoding_message_size(REPLY_BYTES_MAX);

@@ -77,24 +77,14 @@ impl Store {
             causes.into_iter().filter_map(Result::err).min_by_key(|it| failure_rank(it.reason));
         Err(closest.unwrap_or_else(|| unknown_product(product)))
     }
-
-    /// Returns the numbers of licenses that are under `roots`, and that are not.
-    pub(crate) fn count_by_vendor(&self, roots: &[Vec<u8>]) -> (usize, usize) {
-        let files = self.files();
-        let found = files.iter().filter_map(|path| is_under(roots, path).ok());
-        let (own, other): (Vec<_>, Vec<_>) = found.partition(|it| *it);
-        (own.len(), other.len())
-    }
 }
 
 /// Fails unless the file is under one of the request's roots. An agent's store has the files of all
 /// vendors, so the roots come from its caller.
 fn of_vendor(path: PathBuf, request: &source::Charge) -> Result<PathBuf, Failure> {
-    is_under(&request.pin.roots, &path)?.then_some(path).ok_or_else(|| other_root(&request.product))
-}
-
-fn is_under(roots: &[Vec<u8>], path: &Path) -> Result<bool, Failure> {
-    Ok(roots.is_empty() || roots.contains(&read(path)?.state.root.key.digest().to_vec()))
+    let roots = &request.pin.roots;
+    let is_own = roots.is_empty() || roots.contains(&read(&path)?.state.root.key.digest().to_vec());
+    is_own.then_some(path).ok_or_else(|| other_root(&request.product))
 }
 
 impl Charge {
