@@ -132,6 +132,8 @@ pub use types::field_lines;
 pub use types::lease::{
     Consumed, Grant, InvalidRequest, LeaseId, LogPlace, Place, Renewal, Ticket,
 };
+#[doc(hidden)]
+pub use types::log::DEBUG_TARGET;
 pub use types::request::Item;
 pub use types::{clock, endpoints, hold, observe, proof, random, retry};
 pub use wire::v2::{Product, ProductHolder as Holder};

@@ -8,6 +8,7 @@ pub(crate) mod error;
 pub mod hold;
 pub(crate) mod join_code;
 pub(crate) mod lease;
+pub(crate) mod log;
 pub mod observe;
 pub mod proof;
 pub(crate) mod protocol;

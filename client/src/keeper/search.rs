@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
+use license::sort::sort_by_key;
 use tokio::time::sleep;
 use wire::seats::SeatRequest;
 
@@ -19,7 +20,7 @@ use crate::sources::{Sources, offers_beyond};
 use crate::types::clock::Moment;
 use crate::types::error::{AcquireError, Failure, Outcome, Reason};
 use crate::types::request;
-use crate::types::task::{Boxed, sort_by_key};
+use crate::types::task::Boxed;
 
 /// How often this machine's licenses are checked while a request to the servers is pending.
 const POLL_EVERY: Duration = Duration::from_millis(250);

@@ -15,6 +15,7 @@ use super::state::State;
 use crate::sources::Sources;
 use crate::types::clock::Moment;
 use crate::types::error::AcquireError;
+use crate::types::log::debug;
 use crate::types::task::Boxed;
 
 pub(super) struct Keeper {
@@ -89,7 +90,7 @@ impl Keeper {
     fn record_event(&self, event: &Event) {
         let seat = || self.state.borrow().held.grant.token;
         match event {
-            Event::NotRenewed { why, .. } => tracing::debug!(seat = seat(), %why, "renewal failed"),
+            Event::NotRenewed { why, .. } => debug!(seat = seat(), %why, "renewal failed"),
             Event::Found(found) => {
                 let (product, license) = (&found.held.grant.product, &found.held.grant.license);
                 tracing::info!(product, license, source = ?found.kind, "the seat has a new lease");

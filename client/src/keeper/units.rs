@@ -5,6 +5,8 @@ mod journal;
 use std::fmt;
 use std::sync::Arc;
 
+use license::sort::sort_by_key;
+
 use self::journal::{Entry, key};
 use super::order;
 use crate::sources::Sources;
@@ -16,7 +18,7 @@ use crate::types::error::{Failure, Outcome, Reason};
 use crate::types::lease::{Consumed, LeaseId};
 use crate::types::request::validate_product;
 use crate::types::requester;
-use crate::types::task::{blocking, sort_by_key};
+use crate::types::task::blocking;
 
 /// A builder for a request to consume units. [`Client::consume`](crate::Client::consume) creates
 /// it, and [`send`](Self::send) sends it.

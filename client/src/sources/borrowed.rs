@@ -18,6 +18,7 @@ use crate::types::error::{AcquireError, CallError, Failure, Outcome, Reason};
 use crate::types::hold::Hold;
 use crate::types::lease::{Grant, Ticket};
 use crate::types::lock;
+use crate::types::log::debug;
 use crate::types::proof::{Counting, covers};
 use crate::types::protocol::Call;
 use crate::types::task::Boxed;
@@ -188,7 +189,7 @@ impl Lease for BorrowLease {
                     Ok(_) | Err(CallError::Refused(_)) => {
                         lock(&self.pending_returns).retain(|it| !Arc::ptr_eq(&it.0, rpc))
                     }
-                    Err(error) => tracing::debug!(%error, "the expired borrow was not returned"),
+                    Err(error) => debug!(%error, "the expired borrow was not returned"),
                 }
             }
             lock(&self.pending_returns).len() < pending_returns.len()

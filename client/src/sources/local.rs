@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use license::local::Keys;
 use license::product::{FirmCode, LicenseId};
+use license::sort::sort_by_key;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use wire::seats::SeatRequest;
@@ -30,7 +31,7 @@ use crate::types::error::{AcquireError, CallError, Failure};
 use crate::types::lease::{Consumed, LogPlace};
 use crate::types::lock;
 use crate::types::proof::Terms;
-use crate::types::task::{Boxed, blocking, sort_by_key};
+use crate::types::task::{Boxed, blocking};
 
 /// Delays a repeated sync, so that it does not compete with the program's startup.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -215,7 +216,10 @@ impl Licenses {
         let files = files.flat_map(|path| {
             self.store.edit(&path, Save::IfPossible, |state, keys| running(state, keys, &path))
         });
-        let licenses: BTreeMap<_, _> = files.flatten().collect();
+        // One license may be in two files.
+        let mut licenses: Vec<_> = files.flatten().collect();
+        sort_by_key(&mut licenses, |(counter, _)| counter.clone());
+        licenses.dedup_by(|one, other| one.0 == other.0);
         let machine = &self.context.requester.machine;
         let holder = |(count, user)| ProductHolder {
             user,
@@ -223,7 +227,8 @@ impl Licenses {
             count,
             ..ProductHolder::default()
         };
-        (!licenses.is_empty()).then(|| licenses.into_values().flatten().map(holder).collect())
+        (!licenses.is_empty())
+            .then(|| licenses.into_iter().flat_map(|it| it.1).map(holder).collect())
     }
 
     /// Returns the portal to sync with. Returns `None` if the licenses came from a file, or if the
@@ -337,16 +342,18 @@ impl Source for Licenses {
     }
 
     fn sync(&self, products: Vec<String>, units: u64) -> Boxed<'_, bool> {
-        let wanted = products.iter().filter(|_| units > 0).map(|it| (it.clone(), units));
-        let wanted = BTreeMap::from_iter(wanted);
+        let mut wanted = BTreeMap::new();
+        wanted.extend(products.iter().filter(|_| units > 0).map(|it| (it.clone(), units)));
         let files = move |licenses: &Self| {
-            let paths =
-                products.iter().flat_map(|product| licenses.store.files_with(product)).flatten();
+            let paths = products.iter().flat_map(|product| licenses.store.files_with(product));
+            let mut paths: Vec<_> = paths.flatten().collect();
+            sort_by_key(&mut paths, Clone::clone);
+            paths.dedup();
             let with_portal = |path: PathBuf| {
                 let portal = licenses.store.update(&path, |state, _| Ok(licenses.portal(state)));
                 Some((path, portal.ok()??))
             };
-            paths.filter_map(with_portal).collect::<BTreeMap<_, _>>()
+            Vec::from_iter(paths.into_iter().filter_map(with_portal))
         };
         Box::pin(async move {
             let mut has_answer = false;

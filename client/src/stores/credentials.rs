@@ -7,6 +7,8 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
+use license::sort::sort_by_key;
+
 use super::identity::FILE_BYTES_MAX;
 use super::join::{Record, is_record};
 use super::offline::path_in;
@@ -115,7 +117,7 @@ pub fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
         for file in files.extract_if(.., |it| trine_os::dirs::is_planted(it)) {
             tracing::warn!(?file, "ignoring a server whose file the administrators do not own");
         }
-        crate::types::task::sort_by_key(&mut files, Clone::clone);
+        sort_by_key(&mut files, Clone::clone);
         files
     };
     let listed = split(var("TRINE_CREDENTIALS").unwrap_or_default().as_ref());
@@ -125,7 +127,7 @@ pub fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
     let all = listed.into_iter().chain(dirs.into_iter().flat_map(files_in));
     let mut files: Vec<_> = all.filter(is_new).skip(first).take(FILES_MAX).collect();
     let named = bare_hosts(&var);
-    crate::types::task::sort_by_key(&mut files, |file| {
+    sort_by_key(&mut files, |file| {
         named.iter().position(|host| has_address(file, host)).unwrap_or(usize::MAX)
     });
     files

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use common::code::Code;
 use license::local::MachineId;
+use license::sort::sort_by_key;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use trine_activation::sign_in::{Account, SignInStatus};
@@ -17,7 +18,7 @@ use crate::types::endpoints::Endpoint;
 use crate::types::error::{CallError, Failure, Outcome, Reason, invalid};
 use crate::types::proxy::Proxy;
 use crate::types::random::{Random as _, Seeded};
-use crate::types::task::{blocking, sort_by_key};
+use crate::types::task::blocking;
 
 const RECORD_BYTES_MAX: u64 = 4 << 20;
 const NAME_CHARS_MAX: usize = 128;

@@ -40,6 +40,7 @@ use crate::types::endpoints::Endpoint;
 use crate::types::error::{
     ConnectionError, Failure, Outcome, Reason, certificate_rejected, describe, find,
 };
+use crate::types::log::debug;
 
 /// The class of a call, which selects one of the two connections to an endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -267,7 +268,7 @@ async fn dial(
     // has finished.
     tokio::spawn(async move {
         if let Err(error) = driver.await {
-            tracing::debug!(%endpoint, error = %describe(&error), "connection ended");
+            debug!(%endpoint, error = %describe(&error), "connection ended");
         }
     });
     Ok((sender, rejection))

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::{fmt, fs};
 
 use license::hostseal::{SealRefusal, SealedContainer};
+use license::sort::sort_by_key;
 use license::traits::{Trait, TraitKind, Traits};
 
 use crate::fingerprint::is_shared;
@@ -49,7 +50,7 @@ impl Processor {
         });
         let in_tree = Id::read(&sys.join("firmware/devicetree/base/serial-number"), None, false);
         let mut ids: Vec<Id> = socs.chain(in_tree).collect();
-        ids.sort_by_key(|id| (id.soc != Some(0), id.soc));
+        sort_by_key(&mut ids, |id| (id.soc != Some(0), id.soc));
         Self(ids)
     }
 

@@ -7,6 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use license::sort::sort_by_key;
 use license::traits::{Trait, TraitKind, Traits};
 use sha2::{Digest as _, Sha256};
 
@@ -62,7 +63,7 @@ pub(crate) fn devices(folder: &Path) -> Vec<(String, PathBuf)> {
         .map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()))
         .filter(|(_, path)| path.join("device").exists())
         .collect();
-    found.sort();
+    sort_by_key(&mut found, |(name, _)| name.clone());
     found
 }
 

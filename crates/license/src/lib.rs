@@ -42,6 +42,8 @@ pub mod revocation;
 mod seal;
 pub mod share;
 #[doc(hidden)]
+pub mod sort;
+#[doc(hidden)]
 pub mod span;
 #[doc(hidden)]
 pub mod succession;

@@ -6,6 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use crate::sort::sort_by_key;
+
 /// The kind of a host property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -115,7 +117,7 @@ impl Traits {
     /// [`TraitKind::count_max`] of each kind.
     pub fn of(traits: impl IntoIterator<Item = Trait>) -> Self {
         let mut traits: Vec<Trait> = traits.into_iter().collect();
-        traits.sort_by(|one, other| (one.kind, &one.label).cmp(&(other.kind, &other.label)));
+        sort_by_key(&mut traits, |it| (it.kind, it.label.clone()));
         Self::first(traits, TraitKind::count_max)
     }
 
@@ -130,7 +132,7 @@ impl Traits {
     #[must_use]
     pub fn counted(&self, last: &[String]) -> Self {
         let mut traits = self.0.clone();
-        traits.sort_by_key(|it| last.contains(&it.label));
+        sort_by_key(&mut traits, |it| last.contains(&it.label));
         Self::first(traits, TraitKind::count_max)
     }
 

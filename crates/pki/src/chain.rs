@@ -32,8 +32,9 @@ pub(crate) struct Chain {
 impl Chain {
     pub(crate) fn parse(ca: Pem<'_>, certificate: Pem<'_>) -> Result<Self, CredentialError> {
         let mut cas = Ca::parse_all(ca)?;
-        let mut given = pem::certificates(certificate)?;
-        given.sort_by_cached_key(is_authority);
+        let (authorities, mut given): (Vec<_>, Vec<_>) =
+            pem::certificates(certificate)?.into_iter().partition(is_authority);
+        given.extend(authorities);
         let candidates = given.iter().chain(cas.iter().map(Ca::der));
         let mut presented = path(&given[0], candidates.filter(|one| !is_root(one)));
         let distance = |ca: &Ca| presented.iter().position(|one| may_have_issued(ca.der(), one));

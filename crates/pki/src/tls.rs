@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::{TLS12, TLS13};
-use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::credentials::{Ca, CredentialError};
@@ -106,7 +107,8 @@ pub fn client_config(
 ) -> Result<Arc<ClientConfig>, CredentialError> {
     // It is as strong as the keys, and processors have instructions for its hash.
     let mut provider = ring::default_provider();
-    provider.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider.cipher_suites.retain(|it| *it != TLS13_AES_128_GCM_SHA256);
+    provider.cipher_suites.insert(0, TLS13_AES_128_GCM_SHA256);
     let config = ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[&TLS13])
         .map_err(refused)?

@@ -25,6 +25,9 @@ const RELEASE_TIMEOUT_SHORT: Duration = Duration::from_millis(500);
 /// because an exit closes them in turn. A lock could stay locked in a forked child.
 static SHORT_UNTIL_MS: AtomicU64 = AtomicU64::new(0);
 
+type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type Erased = Box<dyn Any + Send>;
+
 #[derive(Clone)]
 pub(crate) struct Executor {
     runtime: Handle,
@@ -90,16 +93,18 @@ impl Executor {
         &self,
         call: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Task<T> {
-        // All calls share one type of task, which keeps the C library small.
-        let call: Pin<Box<dyn Future<Output = Box<dyn Any + Send>> + Send>> = {
-            let call = Box::pin(call);
-            Box::pin(async { Box::new(call.await) as _ })
-        };
+        let call = Box::pin(call);
+        let result = self.call_erased(Box::pin(async { Box::new(call.await) as _ }));
+        Task::new(async { *result.await?.downcast().expect("the type of the result") })
+    }
+
+    /// All calls share this code and one type of task, which keeps the C library small.
+    fn call_erased(&self, call: Boxed<Erased>) -> Boxed<Result<Erased>> {
         let call = self.closing.clone().run_until_cancelled_owned(call);
         let call = tokio_util::task::AbortOnDropHandle::new(self.spawn(call));
-        Task::new(async {
+        Box::pin(async {
             match call.await {
-                Ok(Some(result)) => *result.downcast().expect("the type of the result"),
+                Ok(Some(result)) => Ok(result),
                 Err(error) if error.is_panic() => Err(Error::internal(error)),
                 _ => {
                     Err(Error { outcome_unknown: true, ..Error::canceled("the client is closed") })

@@ -133,7 +133,9 @@ impl Subscriber for Recorder {
             .replace(char::is_control, " ");
         #[expect(clippy::disallowed_methods, reason = "the time is only displayed")]
         let time = SystemTime::now();
-        Queue::current().push(Record { level: *event.metadata().level(), time, message });
+        let is_debug = event.metadata().target() == trine_client::DEBUG_TARGET;
+        let level = if is_debug { Level::DEBUG } else { *event.metadata().level() };
+        Queue::current().push(Record { level, time, message });
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

@@ -15,6 +15,7 @@ use crate::transport::self_renewal;
 use crate::types::endpoints::Endpoint;
 use crate::types::error::OptionsError;
 use crate::types::lock;
+use crate::types::log::debug;
 use crate::types::proxy::Proxy;
 
 #[derive(Clone)]
@@ -110,7 +111,7 @@ impl JoinedConnector {
         if new != old
             && let Err(error) = self_renewal::edit_file(&self.file, edit)
         {
-            tracing::debug!(%error, "cannot save the new CA; each program asks the server for it");
+            debug!(%error, "cannot save the new CA; each program asks the server for it");
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use common::detail::Detail;
 use license::local::Keys;
+use license::sort::sort_by_key;
 
 use super::lease::{no_seats, prove};
 use crate::sources::source::{self, failure_rank, other_root, unknown_product};
@@ -15,7 +16,6 @@ use crate::types::context::Context;
 use crate::types::error::{Failure, Outcome, Reason, invalid, refused};
 use crate::types::proof::ProofError;
 use crate::types::proof::exchange::unproved_charge;
-use crate::types::task::sort_by_key;
 
 /// How long a caller's request id is remembered, as in a cluster.
 const REMEMBERED_MS: u64 = 24 * 60 * 60 * 1_000;

@@ -17,6 +17,7 @@ use crate::stores::offline::Stored;
 use crate::transport::rpc::RpcClient;
 use crate::types::error::Reason;
 use crate::types::lease::Ticket;
+use crate::types::log::debug;
 use crate::types::protocol::Call;
 use crate::types::time::millis;
 
@@ -63,7 +64,7 @@ pub(super) fn save(rpc: &RpcClient, ticket: Ticket, length: Duration) -> Option<
         std::io::Write::write_all(&mut draft, &saved.encode())?;
         crate::stores::offline::publish(draft, &path)
     });
-    written.inspect_err(|error| tracing::debug!(%error, "cannot note a release")).ok()?;
+    written.inspect_err(|error| debug!(%error, "cannot note a release")).ok()?;
     Some(path)
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 use license::content::ContentKey;
+use license::sort::sort_by_key;
 
 use super::record::{Checked, Origin, Record, Supplement};
 use super::{BorrowError, Borrowed};
@@ -86,7 +87,7 @@ impl Store {
             Some(entry.file_name().to_str()?.strip_suffix(Record::SUFFIX)?.to_owned())
         };
         let mut products: Vec<String> = entries.flatten().filter_map(product).collect();
-        crate::types::task::sort_by_key(&mut products, Clone::clone);
+        sort_by_key(&mut products, Clone::clone);
         Ok(products)
     }
 

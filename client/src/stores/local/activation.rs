@@ -6,6 +6,7 @@ use common::code::Code;
 use common::detail::Detail;
 use license::local::{ANSWER_BYTES_MAX, Answer, Keys, LICENSES_MAX, LocalRefusal, Machine};
 use license::package::Package;
+use license::sort::sort_by_key;
 use trine_activation::{CheckIn, File};
 
 use super::entry::{Entry, Phase};
@@ -16,7 +17,6 @@ use super::{License, Portal, Store};
 use crate::types::error::{CallError, Failure, Reason, invalid, refused};
 use crate::types::proof::VendorRoot;
 use crate::types::random::{Random as _, Seeded};
-use crate::types::task::sort_by_key;
 
 /// Keeps a check-in within the portal's limit of 256 KiB.
 const PACKAGE_BYTES_MAX: usize = 96 << 10;

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use license::local::Keys;
+use license::sort::sort_by_key;
 use license::traits::{Tolerance, Trait};
 use serde::{Deserialize, Serialize};
 use trine_host::{Fingerprint, HostError};
@@ -15,7 +16,6 @@ use super::portal::Portal;
 use crate::stores::offline::Stored;
 use crate::types::error::{Failure, Outcome, Reason, refused};
 use crate::types::proof::{Terms, VendorRoot};
-use crate::types::task::sort_by_key;
 
 pub(crate) const BYTES_MAX: u64 = 16 << 20;
 

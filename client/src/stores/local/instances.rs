@@ -11,7 +11,7 @@
 mod range_locks;
 mod sockets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
@@ -19,6 +19,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use common::detail::Detail;
 use license::local::Keys;
 use license::product::LicenseId;
+use license::sort::sort_by_key;
 use trine_os::fs::{check_writable, create_readable, open_untrusted, set_mode};
 
 use self::range_locks::{Id, RangeLock, RangeLocks};
@@ -115,7 +116,8 @@ impl Instances {
             unnamed.extend(held);
         }
         // An instance that is found in several ways counts once.
-        let mut all: BTreeMap<_, _> = unnamed.into_iter().map(|it| (it, String::new())).collect();
+        let mut all = BTreeMap::new();
+        all.extend(unnamed.into_iter().map(|it| (it, String::new())));
         let dirs =
             trine_os::dirs::instance_locks().into_iter().chain([self.range_locks.store.clone()]);
         all.extend(dirs.flat_map(|dir| list(&dir)).filter_map(running));
@@ -184,7 +186,9 @@ pub(crate) fn shortage(
         );
     }
     let used = seats_of(running);
-    let users: BTreeSet<_> = running.iter().map(|it| &*it.1).filter(|it| !it.is_empty()).collect();
+    let mut users: Vec<_> = running.iter().map(|it| &*it.1).filter(|it| !it.is_empty()).collect();
+    sort_by_key(&mut users, |user| *user);
+    users.dedup();
     let by = if users.is_empty() { "" } else { " by " };
     let users = Vec::from_iter(users.into_iter().take(5)).join(", ");
     let why = format!("has {used} of {seats} seats in use{by}{users}; close another instance");

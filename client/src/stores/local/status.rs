@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use license::product::WallTime;
+use license::sort::sort_by_key;
 use license::succession::{Held, Succession};
 use wire::v2::{Product, ProductLicense, SeatLoss};
 
@@ -15,7 +16,6 @@ use super::instances::Instances;
 use super::store::read;
 use crate::types::error::{Failure, Reason};
 use crate::types::proof::Terms;
-use crate::types::task::sort_by_key;
 use crate::types::time::millis;
 
 /// A node-locked license, for display. To enforce one, acquire a seat with a pinned root.

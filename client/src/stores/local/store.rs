@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use license::local::Keys;
+use license::sort::sort_by_key;
 use license::traits::Tolerance;
 use trine_os::fs::{create_readable, open_untrusted};
 
@@ -191,7 +192,7 @@ impl Store {
         let list = |dir: &PathBuf| {
             let files = list(dir).filter(is_ours).filter(|path| path.is_file());
             let mut files: Vec<_> = files.take(FILES_MAX).collect();
-            crate::types::task::sort_by_key(&mut files, Clone::clone);
+            sort_by_key(&mut files, Clone::clone);
             files
         };
         dirs.iter().flat_map(list).collect()

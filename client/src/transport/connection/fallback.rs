@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::transport::connect::{Connecting, Connector, Progress};
 use crate::types::endpoints::{Endpoint, Endpoints};
 use crate::types::lock;
+use crate::types::log::debug;
 use crate::types::task::Boxed;
 
 /// The maximum number of fallback addresses. Further ones are ignored.
@@ -155,7 +156,7 @@ impl Fallback {
             }
             let Some(found) = first_to_answer(&*connector, &candidates).await else { return };
             let Some(fallback) = fallback.upgrade() else { return };
-            tracing::debug!(endpoint = %found, "changing the server's address");
+            debug!(endpoint = %found, "changing the server's address");
             lock(&fallback.endpoints).hint(found.clone());
             if !is_return {
                 let mut state = lock(&fallback.state);

@@ -9,6 +9,7 @@ use tokio_util::task::TaskTracker;
 use super::RpcClient;
 use crate::types::deadline::RetryDeadline;
 use crate::types::error::{CallError, Reason};
+use crate::types::log::debug;
 use crate::types::protocol::Call;
 use crate::types::task::Boxed;
 
@@ -61,7 +62,7 @@ impl RpcClient {
                     Ok(_) => break on_reply(None),
                     Err(CallError::Refused(refusal)) => break on_reply(Some(refusal.reason)),
                     Err(error) if rpc.now() + ROUND_PAUSE >= give_up_at => {
-                        tracing::debug!(%error, "release failed; the seat will expire after its TTL");
+                        debug!(%error, "release failed; the seat will expire after its TTL");
                         break;
                     }
                     Err(_) => tokio::time::sleep(ROUND_PAUSE).await,

@@ -8,6 +8,7 @@ use crate::transport::hosted::HostedAccount;
 use crate::types::deadline::{AttemptTimeout, RetryDeadline};
 use crate::types::endpoints::Endpoint;
 use crate::types::error::{CallError, Failure, Outcome, Reason};
+use crate::types::log::debug;
 use crate::types::retry::{self, Next};
 
 /// An election usually ends within this time.
@@ -142,7 +143,7 @@ impl RpcClient {
     }
 
     fn mark_failed(&self, endpoint: &Endpoint, failure: &Failure) {
-        tracing::debug!(%endpoint, %failure, "trying another server");
+        debug!(%endpoint, %failure, "trying another server");
         let mut endpoints = self.endpoints();
         endpoints.failed(endpoint, self.context.clock.now());
         let hint = failure.leader.as_deref().map(Endpoint::parse);

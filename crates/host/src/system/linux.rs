@@ -5,6 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use license::sort::sort_by_key;
 use license::traits::{Trait, TraitKind};
 
 use crate::sysfs::{devices, value};
@@ -22,7 +23,7 @@ pub(crate) fn machine() -> Vec<Trait> {
     // The root file system's disk comes first, because other disks may be detached.
     let root = fs::metadata("/").ok().and_then(|root| volume(&root)).unwrap_or_default();
     let mut disks: Vec<_> = built_in("/sys/block").collect();
-    disks.sort_by_key(|(name, _)| !root.iter().any(|part| part == name.as_str()));
+    sort_by_key(&mut disks, |(name, _)| !root.iter().any(|part| part == name.as_str()));
     let disks = disks.into_iter().filter_map(|(name, dir)| {
         Some(Trait::new(TraitKind::Disk, &format!("disk {name}"), disk_serial(&dir)?))
     });

@@ -1,7 +1,5 @@
 //! A machine's description of itself for the vendor, and the rules for recognizing it later.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -249,9 +247,10 @@ impl MachineId {
             return binding.local_threshold(kinds) >= threshold;
         }
         let boards = kinds.clone().filter(|kind| *kind == TraitKind::Board).count();
-        let is_enough = traits::counted_weight(kinds.clone()) >= threshold
+        let has_two_kinds = kinds.clone().min() != kinds.clone().max();
+        let is_enough = traits::counted_weight(kinds) >= threshold
             || boards >= TraitKind::Board.count_max()
-            || kinds.collect::<BTreeSet<_>>().len() >= 2;
+            || has_two_kinds;
         is_enough && !self.has_other_board(current)
     }
 
