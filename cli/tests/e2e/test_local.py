@@ -295,8 +295,8 @@ def test_a_service_with_its_own_tmp_counts_with_the_machine(vendor, user, sandbo
 
 
 def test_services_that_start_at_once_get_no_more_than_the_seats(vendor, user):
-    vendor.license(user, "raced", "--seats", 2)
-    command = user.command(["run", "raced", "--", "cat"], SANDBOXES["PrivateTmp"](user.home))
+    vendor.license(user, "service", "--seats", 2)
+    command = user.command(["run", "service", "--", "cat"], SANDBOXES["PrivateTmp"](user.home))
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
     jobs = [subprocess.Popen(command, env=user.env, cwd=user.home, **pipes) for _ in range(6)]
     eventually(lambda: [job.poll() for job in jobs].count(3) == 4)
@@ -304,7 +304,7 @@ def test_services_that_start_at_once_get_no_more_than_the_seats(vendor, user):
     for job in jobs:
         job.kill()
         job.communicate()
-    eventually(lambda: user.run("run", "raced:2", "--", "true", code=None).returncode == 0)
+    eventually(lambda: user.run("run", "service:2", "--", "true", code=None).returncode == 0)
 
 
 def test_a_trial_starts_at_its_first_seat_and_a_contact_is_required(vendor, user):

@@ -330,13 +330,13 @@ class TestTokens(OnOwnCluster):
 def test_a_product_shows_its_next_loss_of_seats(tab, cluster):
     def sell(number, *terms):
         ids = ("--product-code", 71, "--tmr-id", number)
-        return cluster.license("mesh", *ids, *terms)["license"]
+        return cluster.license("lathe", *ids, *terms)["license"]
 
     sell(1, "--seats", 4)
     sell(2, "--seats", 2, "--expiration", "2099-01-01")
     tab.goto("/")
-    expect(tab.locator("#product-mesh")).to_contain_text("2 seats on Dec 31, 2098")
+    expect(tab.locator("#product-lathe")).to_contain_text("2 seats on Dec 31, 2098")
     successor = sell(3, "--seats", 2, "--activation", "2099-01-01")
-    expect(tab.locator("#product-mesh")).to_contain_text("Never")
+    expect(tab.locator("#product-lathe")).to_contain_text("Never")
     tab.goto("/licenses")
     expect(tab.get_by_text(f"Followed by {successor}")).to_be_visible()

@@ -94,7 +94,8 @@ def test_without_a_limit_eight_machines_work_and_the_vendor_is_told(api, laptops
 
     sent = api.get("messages", subject=f"ticket/{ticket['id']}")["items"]
     assert [it["recipient"] for it in sent if not it["webhook_id"]] == [ADMIN] * 2
-    assert f"/tickets/{ticket['id']}" in inbox.take(ADMIN).get_content()
+    link = re.compile(rf"/tickets/{ticket['id']}\b")
+    eventually(lambda: link.search(inbox.take(ADMIN).get_content()))
     assert ticket["item"] in sign_in(api.portal, api.user("staff")).get(api.portal.url).text
     owner = api.acting_as(api.user("customer-admin", customer_id=ticket["customer_id"]))
     assert alerts(owner, ticket) == []
@@ -166,7 +167,9 @@ def test_a_receipt_beyond_the_limit_frees_no_place_and_brings_the_license_back(a
 @pytest.mark.parametrize(("hosting", "limit"), [("machine", 3), ("drive", 3), ("server", None)])
 def test_the_form_proposes_a_limit_and_the_api_has_none(api, hosting, limit):
     earlier, name = api.product(defaults={"hosting": hosting}), unique("cad")
-    session, url = sign_in(api.portal, api.user("admin")), f"{api.portal.url}/products"
+    # A new administrator would also get the alerts of other tests.
+    [admin] = api.get("users", q=ADMIN)["items"]
+    session, url = sign_in(api.portal, admin), f"{api.portal.url}/products"
     field = r'name="defaults\.machine_changes"[^>]*value="(\d+)"'
     assert "machine_changes" not in earlier["defaults"]
     assert not re.search(field, session.get(f"{url}/{earlier['id']}").text)
