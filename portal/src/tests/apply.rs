@@ -320,6 +320,9 @@ impl World {
         sale.is_stop_unsigned = sale.terms.is_stopped
             && (sale.is_stop_unsigned || self.model.is_borrowed_elsewhere(index));
         self.was_transferred |= matches!(step, Transfer(_));
+        for borrow in self.model.borrows.iter_mut().filter(|it| it.sale == index) {
+            borrow.was_transferred |= matches!(step, Transfer(_));
+        }
         let was_personal = matches!(self.model.sales[index].holder, Holder::Person(_));
         if matches!(step, Transfer(_) | NewCode(_))
             || (matches!(step, Assign(..)) && (sale.is_hosted() || was_personal))

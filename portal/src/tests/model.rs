@@ -121,6 +121,8 @@ pub(super) struct Borrow {
     /// It stays in the model until its site has told the portal.
     pub is_returned: bool,
     pub is_written_off: bool,
+    /// Its ticket has changed hands since. A hosted one that comes back gets a new license.
+    pub was_transferred: bool,
 }
 
 #[derive(Debug, Default)]
@@ -418,12 +420,18 @@ impl Model {
         let elsewhere = self.borrows.iter().filter(|it| it.sale == index && it.site != site);
         let (least, most) =
             self.less_borrowed(index, site, sale.terms.seats, elsewhere.count() as u64);
+        // A seat that is borrowed from the account's earlier license is deducted only once.
+        let are_own = self.borrows.iter().all(|it| it.sale == index);
+        let rest = sale.terms.seats.saturating_sub(self.borrows.len() as u64);
+        let least = if are_own { rest } else { least };
         if sale.is_valid(self.today) { least..=most } else { 0..=0 }
     }
 
+    /// Whether all seats are borrowed from earlier licenses, so that a hosted ticket has none now.
     pub(super) fn is_borrowed_elsewhere(&self, index: usize) -> bool {
         let (sale, own) = (&self.sales[index], self.borrows.iter().filter(|it| it.sale == index));
-        own.filter(|it| it.site != ACCOUNTS + sale.customer).count() as u64 >= sale.terms.seats
+        let elsewhere = own.filter(|it| it.was_transferred || it.site != ACCOUNTS + sale.customer);
+        elsewhere.count() as u64 >= sale.terms.seats
     }
 
     pub(super) fn device_on(&self, machine: usize) -> Option<&Device> {

@@ -55,6 +55,12 @@ impl World {
         let is_ours =
             |it: &usize| self.model.sales[*it].vendor() == 0 && !self.model.sales[*it].is_lost;
         let kept: Vec<_> = (0..sold).filter(is_ours).collect();
+        // Before the next change, because only the lost portal's licenses show the lost state.
+        let is_signed = |it: &usize| {
+            let sale = &self.model.sales[*it];
+            sale.is_hosted() && !sale.is_stop_unsigned && !self.model.is_borrowed_elsewhere(*it)
+        };
+        let hosted: Vec<_> = kept.iter().copied().filter(is_signed).collect();
 
         if let Some(&sale) = changed.checked_rem(kept.len()).map(|it| &kept[it]) {
             let stored = self
@@ -78,7 +84,7 @@ impl World {
             .retain(|it| accounts.iter().any(|own| own["customer_id"] == it.customer + 1));
         let mut witnessed = Vec::new();
         for &sale in &kept {
-            witnessed.push(self.reread(sale).await);
+            witnessed.push(self.reread(sale, hosted.contains(&sale)).await);
         }
         self.keep_books().await;
         for (sale, is_witnessed) in kept.into_iter().zip(witnessed) {
@@ -95,12 +101,10 @@ impl World {
     }
 
     /// Returns whether a site has a license that shows the ticket's state.
-    async fn reread(&mut self, index: usize) -> bool {
+    async fn reread(&mut self, index: usize, has_hosted_license: bool) -> bool {
         let (before, today) = (self.model.sales[index].clone(), self.model.today);
         let mut after = read(&before, &self.tickets[index], today);
-        let is_witnessed = (before.is_hosted()
-            && !before.is_stop_unsigned
-            && !self.model.is_borrowed_elsewhere(index))
+        let is_witnessed = has_hosted_license
             || self
                 .model
                 .places_of(index)

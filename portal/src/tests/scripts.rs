@@ -33,6 +33,9 @@ const SCRIPTS: &[(&str, &[Step])] = &[
     ("and after a hosted ticket changes its customer", &[
         sell(Team), Activate(0, 0), Borrow(0, 0), Transfer(0), Activate(0, 1), Days(40),
     ]),
+    ("but only once when it comes back", &[
+        sell(Team), Activate(0, 0), Borrow(0, 0), Transfer(0), Transfer(0), Activate(0, 1),
+    ]),
     ("a stolen laptop stays removed", &[
         ANA, sell(Team), Approve(0, 0, 0), Backup, RemoveDevice(0), Restore(0, 2), Approve(0, 0, 1),
     ]),
@@ -247,6 +250,18 @@ const RESTORES: &[(&str, &[Step])] = &[
         Restore(0, 1),
     ]),
     ("a new firm key, hosted", &[Sell(Team, Paid, 0, [Plain; 2]), Backup, Renew(0), ReplaceKey, Restore(0, 2)]),
+    ("a new customer has no license while all seats are borrowed", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Borrow(0, 0), Borrow(0, 0), Transfer(0),
+        ChangeItem(0), Restore(0, 3),
+    ]),
+    ("nor has the old customer when the ticket comes back", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Borrow(0, 0), Borrow(0, 0), Transfer(0),
+        Transfer(0), ChangeItem(0), Restore(0, 3),
+    ]),
+    ("with one seat free, a license brings back the new item", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Borrow(0, 0), Transfer(0), ChangeItem(0),
+        Restore(0, 1),
+    ]),
     ("a new customer's activation", &[
         Sell(Machine, Paid, 1, [TwoMachines, Places]), Activate(0, 0), Backup, Transfer(0), Activate(0, 0),
         Restore(0, 3), Transfer(2),

@@ -336,6 +336,7 @@ impl World {
             end,
             is_returned: false,
             is_written_off: false,
+            was_transferred: false,
         });
         self.borrowed.push((client, store));
         Some(())
