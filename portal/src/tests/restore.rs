@@ -56,9 +56,11 @@ impl World {
             |it: &usize| self.model.sales[*it].vendor() == 0 && !self.model.sales[*it].is_lost;
         let kept: Vec<_> = (0..sold).filter(is_ours).collect();
         // Before the next change, because only the lost portal's licenses show the lost state.
+        let unlicensed =
+            Vec::from_iter(kept.iter().copied().filter(|it| self.model.is_borrowed_elsewhere(*it)));
         let is_signed = |it: &usize| {
             let sale = &self.model.sales[*it];
-            sale.is_hosted() && !sale.is_stop_unsigned && !self.model.is_borrowed_elsewhere(*it)
+            sale.is_hosted() && !sale.is_stop_unsigned && !unlicensed.contains(it)
         };
         let hosted: Vec<_> = kept.iter().copied().filter(is_signed).collect();
 
@@ -91,7 +93,7 @@ impl World {
             self.compare_restored_books(sale, is_witnessed).await;
         }
         (0..ACCOUNTS).for_each(|site| self.model.synced(site));
-        self.reread_devices().await;
+        self.reread_devices(&unlicensed).await;
         Some(())
     }
 
@@ -164,14 +166,15 @@ impl World {
     }
 
     /// A cluster does not know how a device signed in, so it keeps just the licenses that it has.
-    async fn reread_devices(&mut self) {
+    async fn reread_devices(&mut self, unlicensed: &[usize]) {
         for index in 0..self.model.devices.len() {
             let listed = self.listed(&self.model.devices[index]).await;
             self.model.devices[index].is_adopted = listed["address"] == "";
             let device = &self.model.devices[index];
             if listed["approved"] == false {
-                let sales =
-                    (0..self.tickets.len()).filter(|it| self.model.is_entitled(device, *it));
+                let sales = (0..self.tickets.len())
+                    .filter(|it| self.model.is_entitled(device, *it))
+                    .filter(|it| !(device.is_adopted && unlicensed.contains(it)));
                 let elsewhere = device
                     .codes
                     .iter()

@@ -258,6 +258,10 @@ const RESTORES: &[(&str, &[Step])] = &[
         Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Borrow(0, 0), Borrow(0, 0), Transfer(0),
         Transfer(0), ChangeItem(0), Restore(0, 3),
     ]),
+    ("a device that had no license signs in again", &[
+        sell(Team), Activate(0, 0), Backup, Borrow(0, 0), Borrow(0, 0), Transfer(0), Activate(0, 1), Restore(0, 3),
+        Activate(0, 1),
+    ]),
     ("with one seat free, a license brings back the new item", &[
         Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Borrow(0, 0), Transfer(0), ChangeItem(0),
         Restore(0, 1),
