@@ -16,7 +16,8 @@ use super::caller::{Caller, PATIENCE, eventually};
 
 /// The clocks that clusters are made with.
 #[expect(clippy::disallowed_methods, reason = "a test is a process of its own and holds its clock")]
-const WORLD: World = World { wall: std::time::SystemTime::now, monotonic: std::time::Instant::now };
+pub(crate) const WORLD: World =
+    World { wall: std::time::SystemTime::now, monotonic: std::time::Instant::now };
 
 /// A cluster that runs.
 pub(crate) struct Cluster {

@@ -279,12 +279,15 @@ fn a_vendor_issues_what_inspect_explains() {
         refused(dir.path(), 2, &[&issue[..], &told].concat());
     }
     let issue = [&issue[..], &["--ca-fingerprint", &ca]].concat();
+    // An update keeps only an expiration that has not passed.
+    let final_year = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).year() + 2;
+    let expiration = format!("{}-01-01", final_year + 1);
     let first = json(
         dir.path(),
-        &[&issue[..], &["--seats", "5", "-o", "1.license", "--expiration", "2030-01-01"]].concat(),
+        &[&issue[..], &["--seats", "5", "-o", "1.license", "--expiration", &expiration]].concat(),
     );
     assert_eq!((&first["license"], &first["serial"]), (&"6000010:1:1".into(), &1.into()));
-    assert_eq!(first["expiration"], "2030-01-01T00:00:00Z");
+    assert_eq!(first["expiration"], format!("{expiration}T00:00:00Z"));
     let asked = json(dir.path(), &["vendor", "inspect", "cluster.request"]);
     assert_eq!(asked["contents"]["fingerprint"], first["request_fingerprint"]);
     assert_eq!(asked["contents"]["ca_fingerprint"], first["ca_fingerprint"]);
@@ -314,7 +317,7 @@ fn a_vendor_issues_what_inspect_explains() {
     let words = [&issue[..], &["--expiration", "none", "-o", "2b.license"]].concat();
     let page = run(dir.path(), &words);
     let page = String::from_utf8_lossy(&page.stdout).into_owned();
-    assert!(page.contains("2029-12-31 23:59:59 UTC -> no end"), "{page}");
+    assert!(page.contains(&format!("{final_year}-12-31 23:59:59 UTC -> no end")), "{page}");
     // A number from somewhere else, and no word in the book of what was there.
     let tail = ["--tmr-id", "7", "--serial", "4", "--seats", "8", "-o", "2c.license"];
     let unknown = refused(dir.path(), 2, &[&issue[..], &tail].concat());

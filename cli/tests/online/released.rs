@@ -1,6 +1,6 @@
 //! Files that each release wrote still open. `fixtures/record` made them.
 //!
-//! Nothing here checks a recorded certificate against today's date.
+//! Recorded certificates, tokens and join codes expire, so their tests use `at_recording`.
 
 mod level_2;
 mod level_3;

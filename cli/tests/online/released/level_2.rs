@@ -2,32 +2,62 @@
 
 use std::fs::File;
 use std::io;
+use std::time::{Duration, UNIX_EPOCH};
 
 use license::product::ProductName;
 use plan::{Bundle, Inputs, PlanDir};
 use serde_json::{Value, json};
+use tokio::runtime::Runtime;
+use trine_cli::devcluster::{DevCluster, Plan, Ports, Server};
+use trine_cli::world::World;
 use trine_client::content::Protected;
 use vendor::directory::VendorDir;
 
+use super::level_3::at_recording;
 use super::{as_recorder, fields, rows, run, since_level};
-use crate::backup::{hosts, lose_everything};
-use crate::caller::{Caller, eventually};
-use crate::cluster::Cluster;
+use crate::backup::enroll_nodes;
+use crate::caller::{Caller, PATIENCE, eventually};
+use crate::cluster::WORLD;
+use crate::wrong_clock::WrongClock;
 
-/// One cluster serves all checks that need the recorded ledger.
+/// 2026-12-01. Certificates from this day are valid at the time of every recording.
+const BEFORE_FIRST_RELEASE: Duration = Duration::from_secs(1_796_083_200);
+
+/// Starts three empty nodes with the user's clock. Returns them, and the user as their operator.
+fn start_empty_nodes(user: &Caller, runtime: &Runtime) -> (DevCluster, Caller) {
+    let plan = Plan {
+        dir: user.dir().join("new-cluster"),
+        program: user.program.clone(),
+        ports: Some(Ports::free().expect("free ports")),
+        engine: None,
+    };
+    let world = World { wall: || UNIX_EPOCH + BEFORE_FIRST_RELEASE, ..WORLD };
+    let mut nodes = DevCluster::prepare(plan, world).expect("a development cluster");
+    enroll_nodes(user, nodes.layout(), user.dir(), &[1, 2, 3]);
+    runtime.block_on(async {
+        for node in Server::NODES {
+            nodes.start(node).expect("a node");
+        }
+        nodes.until_healthy(&Server::NODES, "/livez", PATIENCE).await.expect("live nodes");
+    });
+    let hosts = Server::NODES.map(|node| format!("127.0.0.1:{}", nodes.ports().client(node)));
+    let context = nodes.save_context().expect("a context");
+    (nodes, user.with("TRINE_CONTEXT", context).with("TRINE_HOST", hosts.join(",")))
+}
+
+/// One cluster serves all checks that need the recorded ledger. It runs at the time of the
+/// recording, because some entries in that ledger expire.
 #[test]
 fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
+    let runtime = Runtime::new().expect("a runtime");
     for files in since_level(2) {
-        let cluster = Cluster::alone();
-        let user = files.user().with("TRINE_CONTEXT", cluster.servers().layout().context());
-        let user = user.with("TRINE_HOST", hosts(&cluster));
-        lose_everything(&cluster, &[1, 2, 3]);
+        let clock = WrongClock::new();
+        let (_nodes, user) = start_empty_nodes(&at_recording(&files, &clock), &runtime);
         run(&user, "cluster restore cluster.backup --identity backup.key --quiet 1s --yes");
 
         assert_ledger_is_restored(&user);
         assert_agent_releases_its_seats(&user);
         assert_station_reports_its_devices(&user);
-        assert_borrow_is_returned(&user);
         let level = files.backup().ledger.level().number();
         assert_eq!(run(&user, "cluster status")["cluster"]["level"], level);
         if level == 2 {
@@ -43,6 +73,14 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
         } else if level >= 5 {
             super::level_5::assert_machines_and_payments_are_restored(&user);
         }
+
+        // The borrow and the join code were made for seven days.
+        let eight_days_later = files.backup().header.taken.plus_millis(8 * 86_400_000);
+        clock.is_off(eight_days_later.0 - jiff::Timestamp::now().as_millisecond());
+        if level >= 4 {
+            super::level_4::assert_join_code_expires_and_its_machine_stays(&user);
+        }
+        assert_borrow_is_returned(&user);
     }
 }
 

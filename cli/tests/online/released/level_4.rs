@@ -25,6 +25,13 @@ pub(super) fn assert_pool_machines_and_window_are_restored(user: &Caller) {
     assert_eq!(user.refused(3, &["acquire", "mesh", "--wait", "30s"]).reason, "POLICY_DENIED");
 }
 
+pub(super) fn assert_join_code_expires_and_its_machine_stays(user: &Caller) {
+    eventually("the join code expires", || {
+        (run(user, "machine codes")["codes"] == json!([])).then_some(())
+    });
+    assert_eq!(rows(&run(user, "machine list")["machines"], "name"), json!([["ws6"]]));
+}
+
 pub(super) fn assert_tokens_cannot_be_reserved(user: &Caller) {
     let rule = "reserve = [{ products = 'mesh', users = 'erin', seats = 1 }]";
     fs::write(user.dir().join("reserve.toml"), rule).unwrap();
