@@ -3,7 +3,7 @@ name: trine
 
 x-trine: &trine
   # Built once, by `setup`.
-  image: &image trine:0.1.5
+  image: &image trine:0.2.0
   pull_policy: never
   depends_on:
     setup: {condition: service_completed_successfully}

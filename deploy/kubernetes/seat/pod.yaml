@@ -7,7 +7,7 @@ metadata:
 spec:
   initContainers:
     - name: trine-launcher
-      image: trine:0.1.5
+      image: trine:0.2.0
       command: [cp, --remove-destination, /usr/bin/trine-run, /trine]
       securityContext: &restricted
         allowPrivilegeEscalation: false
@@ -20,7 +20,7 @@ spec:
         limits: {memory: 128Mi}
       volumeMounts: [{name: trine-launcher, mountPath: /trine}]
     - name: trine-agent
-      image: trine:0.1.5
+      image: trine:0.2.0
       restartPolicy: Always
       args: [agent, --state-dir, /var/lib/trine/agent]
       env:
