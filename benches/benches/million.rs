@@ -17,7 +17,7 @@ use ledger::Ledger;
 use ledger::command::{Batch, Command};
 use node::raft::{Entry, EntryPayload, log_id, seeded};
 use node::store::log::Log;
-use node::store::machine::Machine;
+use node::store::state_machine::Machine;
 use node::store::{EngineKind, OpenError};
 use openraft::storage::{
     RaftLogStorage as _, RaftLogStorageExt as _, RaftSnapshotBuilder as _, RaftStateMachine as _,

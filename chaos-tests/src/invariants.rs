@@ -57,11 +57,11 @@ use std::time::Duration;
 use ledger::Ledger;
 use ledger::counters::Counters;
 use ledger::view::{LicenseView, PoolView};
-use node::config::Snapshots;
+use node::base::config::Snapshots;
 use node::raft::{Entry, LogId};
-use node::store::machine::View;
-use node::store::mem::Platter;
-use node::window::Standing;
+use node::server::inspect::Standing;
+use node::store::sim_disk::Platter;
+use node::store::state_machine::View;
 
 pub use self::observed::{Consumption, Key, KeyAnswer, Log, Observed, Proof, Replay};
 use crate::checker::linearizability::Linearizability;

@@ -44,8 +44,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use node::config::Snapshots;
-pub use node::store::mem::{Platter, Survives};
+pub use node::base::config::Snapshots;
+pub use node::store::sim_disk::{Platter, Survives};
 
 use crate::checker::inspector::Inspector;
 pub use crate::faults::crash_points::{CRASH_POINTS, CrashPointCounts};

@@ -6,7 +6,6 @@
 
 pub mod auth;
 pub mod concurrency;
-#[doc(hidden)]
 pub mod diagnostics;
 pub mod health;
 pub(crate) mod peer;
@@ -71,10 +70,6 @@ use crate::licensing::reporter::Reporter;
 use crate::net::identity::{Caller, NoCaller};
 use crate::peer::handshake::PeerHandshakes;
 use crate::raft::service::Service;
-
-// Aliases that keep the public paths of release 0.1.0 valid.
-#[doc(hidden)]
-pub use self::{auth as gate, concurrency as room};
 
 /// The node's services and settings that the API handlers use.
 pub(crate) struct Sources {

@@ -12,7 +12,6 @@ pub(crate) mod expiring_map;
 pub(crate) mod notify;
 pub mod outcome;
 pub(crate) mod raft_types;
-#[doc(hidden)]
 pub mod renewals;
 pub mod telemetry;
 pub(crate) mod throttle;

@@ -17,15 +17,3 @@ pub mod peer;
 pub mod raft;
 pub mod server;
 pub mod store;
-
-// Aliases that keep the public paths of release 0.1.0 valid.
-#[doc(hidden)]
-pub use self::{
-    api::health, base::certificates, base::clock, base::config, base::entropy,
-    base::outcome as answer, base::telemetry, cluster::bootstrap as formation,
-    cluster::version as build, net::http as serve, net::identity, net::listener as incoming,
-    peer::fencing as clearance, peer::pool as peers, raft::service, raft::status, server::host,
-    server::inspect as window, server::node,
-};
-#[doc(hidden)]
-pub use enrollment;

@@ -15,12 +15,10 @@ mod journal;
 pub mod keys;
 pub mod log;
 pub mod peer_watermarks;
-#[doc(hidden)]
 pub mod recovery;
 mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocks;
-#[doc(hidden)]
 pub mod salvage;
 pub mod sim_disk;
 mod snapshots;
@@ -39,12 +37,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::directory::{OpenError, open};
 pub use crate::base::engine::EngineKind;
-
-// Aliases that keep the public paths of release 0.1.0 valid.
-#[doc(hidden)]
-pub use self::{
-    peer_watermarks as memory, sim_disk as mem, state_machine as machine, watermark as promise,
-};
 
 /// A key; [`keys`] lists them all. Ordered by its bytes.
 pub type Key = Vec<u8>;
@@ -90,7 +82,6 @@ pub trait Disk: Send + Sync + 'static {
     }
 
     /// Lets the engine use a journal from now on. Builds below feature level 3 cannot read it.
-    #[doc(hidden)]
     fn allow_journal(&self) {}
 }
 

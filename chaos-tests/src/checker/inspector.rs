@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use node::raft::{Entry, LogId};
-use node::store::mem::Platter;
+use node::store::sim_disk::Platter;
 use node::store::{entry, keys};
 
 use crate::invariants::{InvariantViolation, Invariants, NodeState, StepState};

@@ -12,10 +12,10 @@ use std::time::Duration;
 use admin::report::hex;
 use futures_util::stream;
 use node::raft::Entry;
-use node::store::machine::Machine;
-use node::store::mem::Platter;
+use node::server::inspect::Standing;
+use node::store::sim_disk::Platter;
+use node::store::state_machine::Machine;
 use node::store::{entry, keys};
-use node::window::Standing;
 use openraft::EntryPayload;
 use openraft::storage::RaftStateMachine as _;
 

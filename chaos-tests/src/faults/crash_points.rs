@@ -9,7 +9,7 @@ use std::future::pending;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use node::store::mem::Survives;
+use node::store::sim_disk::Survives;
 use node::store::{Disk, DiskFuture, Key, Limit, Pair, Write, Writes, entry, keys};
 use openraft::EntryPayload;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use node::store::mem::Survives;
+use node::store::sim_disk::Survives;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use trine_client::{Seat, Standing};

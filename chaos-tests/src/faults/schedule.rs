@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use chacha20::ChaCha20Rng;
-use node::store::mem::Survives;
+use node::store::sim_disk::Survives;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use tokio::task::JoinSet;

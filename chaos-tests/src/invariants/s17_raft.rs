@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use node::raft::LogId;
-use node::store::mem::Platter;
+use node::server::inspect::Standing;
+use node::store::sim_disk::Platter;
 use node::store::{entry, keys};
-use node::window::Standing;
 
 use super::{CheckResult, Invariant, NodeState, StepState};
 

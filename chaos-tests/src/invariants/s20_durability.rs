@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use node::raft::{LogId, Vote};
-use node::store::mem::Platter;
-use node::store::promise::Promise;
+use node::store::sim_disk::Platter;
+use node::store::watermark::Promise;
 use node::store::{entry, keys};
 
 use super::{CheckResult, Invariant, StepState};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ledger::command::ShareState;
 use node::raft::LogId;
-use node::store::mem::{Platter, Survives};
+use node::store::sim_disk::{Platter, Survives};
 use node::store::{entry, keys};
 use serde::{Deserialize, Serialize};
 

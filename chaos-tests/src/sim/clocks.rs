@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use license::product::WallTime;
-use node::clock::Clock;
+use node::base::clock::Clock;
 use trine_client::clock::Moment;
 
 use super::seed::Now;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use enrollment::Enrolled;
 use license::container::Container;
-use node::enrollment::Enrolled;
 use pki::{Authority, ContainerSubject, Pem, UnixTime, Validity};
 
 use super::EPOCH;

@@ -7,18 +7,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use license::container::Container;
+use license::hosting::Hosting;
 use license::product::{ActId, NodeId};
 use license::trust::VendorRoot;
-use node::certificates::Certificates;
-use node::config::{Limits, Snapshots};
-use node::entropy::Entropy;
-use node::host::single::Group;
-use node::node::Setup;
+use node::base::certificates::Certificates;
+use node::base::config::{Limits, Snapshots};
+use node::base::entropy::Entropy;
+use node::base::telemetry::Metrics;
 use node::raft::{Endpoints, seeded};
+use node::server::host::single::Group;
+use node::server::inspect::Window;
+use node::server::node::{Listeners, Setup, World};
 use node::store::Key;
-use node::store::mem::{Platter, Survives};
-use node::telemetry::Metrics;
-use node::window::Window;
+use node::store::sim_disk::{Platter, Survives};
 use pki::Identity;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
 use rand::{Rng, RngExt as _};
@@ -43,9 +44,6 @@ struct Corruption {
     /// A copy of the disk from just before the damage.
     before: Platter,
 }
-
-/// A node's injected dependencies, without the listeners.
-type Dependencies = node::node::World<(), (), ()>;
 
 /// The state that a cloned machine inherits from its original.
 #[derive(Clone)]
@@ -336,14 +334,13 @@ impl Machine {
             return pending().await;
         }
         let (dependencies, jitter) = self.boot()?;
-        let dependencies = dependencies.listening(
-            Listener::bind(CLIENT_PORT).await?,
-            Listener::bind(PEER_PORT).await?,
-            Listener::plain(HEALTH_PORT).await?,
-        );
-        let shutdown = self.shutdown.clone();
-        let node =
-            node::node::run(self.setup(), dependencies, async move { shutdown.notified().await });
+        let listeners = Listeners {
+            clients: Box::new(Listener::bind(CLIENT_PORT).await?),
+            peers: Box::new(Listener::bind(PEER_PORT).await?),
+            health: Box::new(Listener::plain(HEALTH_PORT).await?),
+        };
+        let shutdown = Box::pin(self.shutdown.notified());
+        let node = node::server::node::run(self.setup(), dependencies, listeners, shutdown);
         match seeded(jitter, node).await {
             Err(why) if self.may_stop.get() => {
                 self.stopped.replace(Some(why.to_string()));
@@ -362,14 +359,14 @@ impl Machine {
         let mut group = Group::default();
         for machine in machines {
             let (dependencies, jitter) = machine.boot()?;
-            group.add(machine.setup(), dependencies, jitter);
+            group.add(Setup { hosting: Hosting::Server, ..machine.setup() }, dependencies, jitter);
         }
         let clients = Listener::bind(CLIENT_PORT).await?;
-        Ok(group.serve(clients, None::<Listener>, pending(), pending()).await?)
+        Ok(group.serve(Box::new(clients), None, Box::pin(pending()), Box::pin(pending())).await?)
     }
 
     /// Returns the dependencies for one start of the node, and the seed of its jitter.
-    fn boot(&self) -> Result<(Dependencies, u64), Box<dyn std::error::Error>> {
+    fn boot(&self) -> Result<(World, u64), Box<dyn std::error::Error>> {
         let next = || self.shared.starts.replace(self.shared.starts.get() + 1);
         let start = self.reused_start.unwrap_or_else(next);
         // Each start gets fresh randomness, as it would from an operating system.
@@ -379,7 +376,7 @@ impl Machine {
         let mut boot = [0; 16];
         secrets.fill(&mut boot);
         let identity = Identity::node(self.shared.id)?;
-        let dependencies = node::node::World {
+        let dependencies = World {
             clock: Arc::new(self.shared.clock.clone()),
             entropy: secrets,
             boot,
@@ -387,9 +384,8 @@ impl Machine {
             container: Container::decode(&self.shared.container)?,
             enrolled: Arc::new(Chain(self.shared.chain.clone())),
             dial: Arc::new(PeerDial(identity, self.shared.addresses.clone())),
-            clients: (),
-            peers: (),
-            health: (),
+            client_dial: None,
+            accounts: None,
             metrics: Arc::new(Metrics::new("memory")),
             certificates: Certificates::none(),
             onlooker: {
@@ -412,6 +408,8 @@ impl Machine {
             proxies: Vec::new(),
             id: NodeId(self.shared.id),
             members: self.shared.members.map(member).to_vec(),
+            replaces: Vec::new(),
+            hosting: Hosting::Cluster,
             ca: authority().ca().clone(),
             vendor_roots: self.shared.vendor_roots.borrow().clone(),
             limits: limits(),

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use node::store::mem::Survives;
+use node::store::sim_disk::Survives;
 use turmoil::Sim;
 
 use super::machine::Machine;

@@ -11,11 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use node::identity::Peer;
-use node::incoming::proxy::{Forwarded, read_header};
-use node::incoming::{Connection, Incoming};
-use node::peers::{Dial, Dialing};
+use node::net::identity::Peer;
+use node::net::listener::proxy::{Forwarded, read_header};
+use node::net::listener::{Connection, Incoming, Stream};
+use node::peer::pool::{Dial, Dialing};
 use pki::Identity;
 use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf};
@@ -162,7 +163,7 @@ impl AsyncWrite for Routed {
 }
 
 pub(crate) struct Listener {
-    arrived: mpsc::Receiver<Connection<TcpStream>>,
+    arrived: mpsc::Receiver<Connection>,
     _listening: AbortOnDropHandle<()>,
 }
 
@@ -200,13 +201,13 @@ impl Listener {
 }
 
 impl Incoming for Listener {
-    type Stream = TcpStream;
-
-    async fn accept(&mut self) -> Connection<TcpStream> {
-        match self.arrived.recv().await {
-            Some(connection) => connection,
-            None => std::future::pending().await,
-        }
+    fn accept(&mut self) -> BoxFuture<'_, Connection> {
+        Box::pin(async {
+            match self.arrived.recv().await {
+                Some(connection) => connection,
+                None => std::future::pending().await,
+            }
+        })
     }
 }
 
@@ -268,9 +269,9 @@ impl Dial for PeerDial {
             if addresses.routes().level_reported.is_some() {
                 let (reader, writer) = tokio::io::split(stream);
                 let stream = tokio::io::join(OlderBuild(reader, addresses), writer);
-                return Ok(Box::new(stream) as Box<dyn node::peers::Stream>);
+                return Ok(Box::new(stream) as Box<dyn Stream>);
             }
-            Ok(Box::new(stream) as Box<dyn node::peers::Stream>)
+            Ok(Box::new(stream) as Box<dyn Stream>)
         })
     }
 }
@@ -286,7 +287,7 @@ impl AsyncRead for OlderBuild {
     ) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.0).poll_read(cx, buffer);
         if let Some(level) = self.1.routes().level_reported {
-            let build = node::build::ours();
+            let build = node::cluster::version::ours();
             let (version, highest_level) =
                 (build.version.to_string(), build.highest.number().into());
             let (real, bytes) =

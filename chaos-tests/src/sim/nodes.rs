@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use node::store::mem::{Platter, Survives};
+use node::store::sim_disk::{Platter, Survives};
 use rand::RngExt as _;
 
 use super::Simulation;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use node::config::Snapshots;
-use node::store::mem::Survives;
+use node::base::config::Snapshots;
+use node::store::sim_disk::Survives;
 use serde::Serialize;
 use tokio::time::sleep;
 use trine_client::AcquireError;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use chacha20::ChaCha20Rng;
-use node::entropy::Entropy;
+use node::base::entropy::Entropy;
 use rand::{Rng as _, SeedableRng as _};
 use trine_client::random::Seeded;
 

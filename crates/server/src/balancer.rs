@@ -59,7 +59,6 @@ enum Verb {
 }
 
 impl Balancer {
-    #[doc(hidden)]
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         match (self.verb, self.server) {
             (Some(Verb::KeepalivedConfig(verb)), _) => verb.run(call),

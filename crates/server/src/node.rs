@@ -11,13 +11,12 @@ use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
 pub use enroll::ask;
-pub(crate) use enroll::ask_with_extras;
-use node::clearance::Denial;
-use node::clock::SystemClock;
-use node::config::{Config, Format};
-use node::entropy::Entropy;
-use node::host::{HostError, Machine};
-use node::node::NodeError;
+use node::base::clock::SystemClock;
+use node::base::config::{Config, Format};
+use node::base::entropy::Entropy;
+use node::peer::fencing::Denial;
+use node::server::host::{HostError, Machine};
+use node::server::node::NodeError;
 use node::store::recovery::Recovery;
 use rand::TryRng;
 
@@ -53,7 +52,6 @@ enum Action {
 }
 
 impl Node {
-    #[doc(hidden)]
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let server = match (self.action, self.server) {
             (Some(Action::Enroll(enroll)), _) => return enroll.run(call),
@@ -62,21 +60,20 @@ impl Node {
             (None, Some(server)) => server,
             (None, None) => return Err(Failure::usage("--config is missing")),
         };
-        let (mut config, extras) =
-            Config::load_with_extras(&server.config).map_err(Failure::usage)?;
-        Recovery::recipients(&extras.backup_recipients).map_err(Failure::usage)?;
+        let mut config = Config::load(&server.config).map_err(Failure::usage)?;
+        Recovery::recipients(&config.backup_recipients).map_err(Failure::usage)?;
         if server.check {
-            extras.load_service_accounts(&config).map_err(Failure::usage)?;
+            config.load_service_accounts().map_err(Failure::usage)?;
             let now = call.world.wall_time();
             let unusable = |wrong| failure_of(HostError::Config { wrong });
             let files = config.check(now).map_err(unusable)?;
             let mut expired = Vec::new();
-            if let Some(public) = &extras.public_certificate {
+            if let Some(public) = &config.public_certificate {
                 config.check_public(public, None).map_err(unusable)?;
                 expired = config.check_public(public, Some(now)).err().unwrap_or_default();
             }
             // The container may not exist yet, or be readable only by the service's user.
-            let container = node::host::look(&config).ok().and_then(|seal| seal.container);
+            let container = node::server::host::look(&config).ok().and_then(|seal| seal.container);
             let container = container.map(|(sealed, _)| sealed.identity().clone());
             let warnings =
                 config.check_later_use(&files, container.as_ref(), now).map_err(Failure::usage)?;
@@ -97,7 +94,7 @@ impl Node {
                 entropy: Arc::new(SystemEntropy),
                 reload: process::reload_wishes()?,
             };
-            let running = node::host::run_with_extras(config, extras, machine, ending.wanted());
+            let running = node::server::host::run(config, machine, Box::pin(ending.wanted()));
             running.await.map_err(failure_of)
         })?;
         Ok(Exit::Done)

@@ -6,7 +6,6 @@ mod forward;
 mod keys;
 mod owner;
 mod rotation;
-#[doc(hidden)]
 pub mod service;
 mod syncing;
 
@@ -27,10 +26,10 @@ use clap::Args;
 use common::failure::Failure;
 pub use directory::{Growth, NewNode, ServerDir, State};
 pub use keys::Keys;
-use node::clock::SystemClock;
-use node::config::Format;
-use node::host::Machine;
-use node::host::single::{self, Nodes};
+use node::base::clock::SystemClock;
+use node::base::config::Format;
+use node::server::host::Machine;
+use node::server::host::single::{self, Nodes};
 pub use rotation::Rotation;
 use serde::Serialize;
 use tokio::sync::Notify;
@@ -206,7 +205,6 @@ pub async fn while_restoring<T>(
 }
 
 /// The clock and the randomness of this process. Nodes notice renewed files by themselves.
-#[doc(hidden)]
 pub fn machine() -> Machine {
     Machine {
         clock: Arc::new(SystemClock),
@@ -224,17 +222,17 @@ async fn run_nodes<T>(
     work: impl AsyncFnOnce(Target) -> Result<T, Failure>,
 ) -> Result<Option<T>, Failure> {
     certificates::renew(dir, state, world).await?;
-    let (mut configs, extras) = dir.configs(state)?;
+    let mut configs = dir.configs(state)?;
     let connections = Budget::NODE.fit(configs[0].limits.connections.into()) as u32;
     configs.iter_mut().for_each(|config| config.limits.connections = connections);
     let listening = CancellationToken::new();
-    let nodes = Nodes { configs, extras, health, listening: listening.clone(), growing };
+    let nodes = Nodes { configs, health, listening: listening.clone(), growing };
     let mut outcome = None;
     let working = async {
         listening.cancelled().await;
         outcome = Some(async { work(dir.write_context(state)?).await }.await);
     };
-    let ended = Box::pin(single::run(nodes, machine(), working)).await;
+    let ended = single::run(nodes, machine(), Box::pin(working)).await;
     ended.map_err(|error| with_remedy(failure_of(error)))?;
     outcome.transpose()
 }

@@ -4,8 +4,9 @@ use std::sync::LazyLock;
 
 /// The first line is what `-V` says.
 pub static TEXT: LazyLock<String> = LazyLock::new(|| {
-    let build = node::build::ours();
-    let formats = node::build::formats().map(|(name, version)| format!("{name} {version}"));
+    let build = node::cluster::version::ours();
+    let formats =
+        node::cluster::version::formats().map(|(name, version)| format!("{name} {version}"));
     let mut engines = vec!["embedded"];
     if cfg!(feature = "rocksdb") {
         engines.push("rocksdb");

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use check::Checked;
-#[doc(hidden)]
 pub use file::single::SingleServer;
 pub use input::place;
 use license::product::{ActId, NodeId};
@@ -57,12 +56,6 @@ pub struct Config {
     pub limits: Limits,
     /// The level and format of diagnostic logging.
     pub log: Log,
-}
-
-/// Settings added after release 0.1.0. A new field in [`Config`] would break that release's API.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Extras {
     /// Whether the client listener also accepts TLS 1.2.
     pub allow_tls12: bool,
     /// A certificate that the client listener presents to callers that request one of its names.
@@ -80,37 +73,6 @@ pub struct Extras {
     /// The encrypted copy of the plan (the directory from which the cluster's hosts are installed),
     /// for backups. It need not exist.
     pub backup_plan: Option<PathBuf>,
-}
-
-impl Default for Extras {
-    fn default() -> Self {
-        let handshakes_per_second = const { NonZeroU32::new(2_000).unwrap() };
-        Self {
-            allow_tls12: false,
-            public_certificate: None,
-            service_accounts: None,
-            handshakes_per_second,
-            tpm: None,
-            replaces: Vec::new(),
-            backup_recipients: Vec::new(),
-            backup_plan: None,
-        }
-    }
-}
-
-impl Extras {
-    /// Reads the service accounts file, if one is configured.
-    pub fn load_service_accounts(
-        &self,
-        config: &Config,
-    ) -> Result<Option<service_accounts::Settings>, ConfigError> {
-        let load = |file: &Path| {
-            service_accounts::Settings::load(file).map_err(|problem| {
-                config.invalid_value("trust.service_accounts", format!("{file:?}"), problem)
-            })
-        };
-        self.service_accounts.as_deref().map(load).transpose()
-    }
 }
 
 /// The addresses of the three listeners.
@@ -345,11 +307,6 @@ pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
 impl Config {
     /// Reads and validates a file. Paths in the file are relative to its directory.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
-        Ok(Self::load_with_extras(file)?.0)
-    }
-
-    /// Like [`Config::load`], with the file's [`Extras`].
-    pub fn load_with_extras(file: &Path) -> Result<(Self, Extras), ConfigError> {
         let text = input::read_text(file, FILE_BYTES_MAX)
             .map_err(|source| ConfigError::Unreadable { file: file.to_owned(), source })?;
         file::parse(&text, &place(file))
@@ -357,7 +314,17 @@ impl Config {
 
     /// Validates `text` as the contents of `file`.
     pub fn parse(text: &str, file: &Path) -> Result<Self, ConfigError> {
-        Ok(file::parse(text, file)?.0)
+        file::parse(text, file)
+    }
+
+    /// Reads the service accounts file, if one is configured.
+    pub fn load_service_accounts(&self) -> Result<Option<service_accounts::Settings>, ConfigError> {
+        let load = |file: &Path| {
+            service_accounts::Settings::load(file).map_err(|problem| {
+                self.invalid_value("trust.service_accounts", format!("{file:?}"), problem)
+            })
+        };
+        self.service_accounts.as_deref().map(load).transpose()
     }
 
     /// Returns this node's entry in `members`.

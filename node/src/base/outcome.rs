@@ -121,7 +121,7 @@ impl NotAnswered {
         let with_reason = |why: Why| NotDone { why: why.into(), ..NotDone::default() };
         Some(match self {
             Self::NoQuorum { detail } => match Detail::SlowDisks.strip(detail) {
-                // A nonzero `node` marks slow disks. Older releases read it as a lost quorum.
+                // A nonzero `node` marks slow disks.
                 Some(disks) => {
                     NotDone { detail: disks.into(), node: 1, ..with_reason(Why::NoQuorum) }
                 }

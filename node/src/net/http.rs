@@ -173,8 +173,8 @@ impl LongCallState {
 /// Every request has the connection's [`Peer`](crate::net::identity::Peer) in its extensions. When
 /// the drain starts, `incoming` is dropped, which closes its socket. Calls in progress then have
 /// [`Bounds::drain`] to finish.
-pub async fn serve<I: Incoming>(
-    mut incoming: I,
+pub async fn serve(
+    mut incoming: Box<dyn Incoming>,
     routes: Router,
     bounds: Bounds,
     mut closing: Closing,
@@ -195,14 +195,12 @@ pub async fn serve<I: Incoming>(
     open.wait().await;
 }
 
-async fn serve_connection<S>(
-    connection: Connection<S>,
+async fn serve_connection(
+    connection: Connection,
     routes: Router,
     bounds: Bounds,
     mut closing: Closing,
-) where
-    S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
-{
+) {
     let from_proxy = connection.from_proxy;
     let (stream, peer, mut slot) = connection.into_parts();
     let address = peer.address;

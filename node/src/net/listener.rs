@@ -12,10 +12,10 @@ mod tcp;
 mod threads;
 mod tls;
 
-use std::future::Future;
 use std::io;
 
 pub use announced::Announced;
+use futures_util::future::BoxFuture;
 pub use plain::PlainIncoming;
 pub use proxy_protocol as proxy;
 pub use slots::Slots;
@@ -28,11 +28,12 @@ use tokio::runtime::Handle;
 
 use crate::net::identity::{FromProxy, Peer};
 
+/// The byte stream of a connection.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
+
 /// A source of connections.
 pub trait Incoming: Send {
-    /// The byte stream of a connection.
-    type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
-
     /// Starts listening. Until then, connections are refused.
     ///
     /// # Errors
@@ -42,20 +43,18 @@ pub trait Incoming: Send {
     }
 
     /// Returns the runtime on which the connections are served.
-    #[doc(hidden)]
     fn runtime(&self) -> Handle {
         Handle::current()
     }
 
     /// Returns the next connection. Must be cancel-safe, because callers use it in `select!`.
-    fn accept(&mut self) -> impl Future<Output = Connection<Self::Stream>> + Send;
+    fn accept(&mut self) -> BoxFuture<'_, Connection>;
 }
 
 /// An accepted connection.
-#[derive(Debug)]
-pub struct Connection<S> {
+pub struct Connection {
     /// The byte stream, after any PROXY header and TLS handshake.
-    pub stream: S,
+    pub stream: Box<dyn Stream>,
     /// The address and identity of the remote end.
     pub peer: Peer,
     pub(crate) from_proxy: Option<FromProxy>,
@@ -63,28 +62,18 @@ pub struct Connection<S> {
     slot: Option<Slot>,
 }
 
-impl<S> Connection<S> {
+impl Connection {
     /// Creates a connection that counts against no limit, such as a simulated or in-process one.
-    pub fn new(stream: S, peer: Peer) -> Self {
-        Self { stream, peer, from_proxy: None, slot: None }
+    pub fn new(stream: impl Stream, peer: Peer) -> Self {
+        Self { stream: Box::new(stream), peer, from_proxy: None, slot: None }
     }
 
-    fn counted(stream: S, peer: Peer, slot: Slot) -> Self {
-        Self { stream, peer, from_proxy: None, slot: Some(slot) }
-    }
-
-    /// Wraps the stream.
-    pub(crate) fn map<T>(self, wrap: impl FnOnce(S) -> T) -> Connection<T> {
-        Connection {
-            stream: wrap(self.stream),
-            peer: self.peer,
-            from_proxy: self.from_proxy,
-            slot: self.slot,
-        }
+    fn counted(stream: impl Stream, peer: Peer, slot: Slot) -> Self {
+        Self { stream: Box::new(stream), peer, from_proxy: None, slot: Some(slot) }
     }
 
     /// Returns the stream, the peer and the slot. Keep the slot until the stream ends.
-    pub(crate) fn into_parts(self) -> (S, Peer, Option<Slot>) {
+    pub(crate) fn into_parts(self) -> (Box<dyn Stream>, Peer, Option<Slot>) {
         (self.stream, self.peer, self.slot)
     }
 }

@@ -54,8 +54,7 @@ impl ClientPorts {
         self.state().members.get(&member).copied()
     }
 
-    /// Returns whether `follower` reports this node's port as open. Releases before 0.1.5 report
-    /// nothing.
+    /// Returns whether `follower` reports this node's port as open.
     pub(crate) fn report_of(&self, follower: u64) -> Option<bool> {
         self.state().reports.get(&follower).copied().flatten()
     }

@@ -14,6 +14,8 @@
 //! message and reply therefore carries both watermarks too. The receiver compares them
 //! ([`PeerHandshakes::compare`]) before it acts on the message or counts the reply.
 //!
+//! A peer whose release is too old is refused in both directions ([`version`]).
+//!
 //! Watermarks are compared only within one cluster and one restore epoch ([`origin`]).
 //!
 //! In these modules, a watermark has the type `Promise`. It is called `kept` if it is on a node's
@@ -26,6 +28,7 @@ mod hello;
 pub(crate) mod origin;
 mod origin_mismatch;
 mod origin_reports;
+pub(crate) mod version;
 mod watermarks;
 
 use std::collections::BTreeMap;

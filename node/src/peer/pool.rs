@@ -15,7 +15,6 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, watch};
 use tonic::metadata::{Binary, MetadataMap, MetadataValue};
 use tonic::service::Interceptor;
@@ -29,12 +28,9 @@ use wire::peer_v2::witness_client::WitnessClient;
 
 use self::backoff::BackoffDialer;
 pub(crate) use self::forwarder::{FORWARDED_MAX, Forwarder};
+use crate::net::listener::Stream;
 use crate::peer::handshake::origin::Origin;
 use crate::peer::links::Links;
-
-/// A byte stream between two nodes.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
 
 /// The future that [`Dial::dial`] returns.
 pub type Dialing = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;

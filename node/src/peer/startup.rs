@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use tokio_util::task::AbortOnDropHandle;
-use wire::peer::HelloRequest;
+use wire::peer::{BuildRequest, HelloRequest};
 
 use crate::base::raft_types::spawn;
 use crate::peer::fencing::{FENCED_STATUS, Fencing};
 use crate::peer::handshake::PeerHandshakes;
+use crate::peer::handshake::version::require_supported;
 use crate::peer::pool::{Peers, is_answer, is_refused};
 
 /// The timeout of a hello request. It includes the peer's call back to this node.
@@ -56,15 +58,28 @@ async fn send_hellos(peer: u64, handshakes: PeerHandshakes, peers: Peers, fencin
             return;
         };
         let hello = HelloRequest { origin: handshakes.origin() };
-        let answer = tokio::time::timeout(ANSWER_MAX, client.hello(hello)).await;
+        let mut other = client.clone();
+        let calls = try_join(client.hello(hello), other.build(BuildRequest {}));
+        let answer = tokio::time::timeout(ANSWER_MAX, calls).await;
         // Only an answer or a refused connection shows whether the peer is running.
         let is_conclusive = answer.as_ref().is_ok_and(|answer| {
             answer.as_ref().err().is_none_or(|status| is_answer(status) || is_refused(status))
         });
         let rejection = match answer {
-            Ok(Ok(reply)) => match handshakes.answered(peer, reply.into_inner()) {
-                Ok(()) => return peers.probe(peer).await,
-                Err(why) => why,
+            Ok(Ok((reply, build))) => match require_supported(peer, build.into_inner()) {
+                Ok(()) => match handshakes.answered(peer, reply.into_inner()) {
+                    Ok(()) => return peers.probe(peer).await,
+                    Err(why) => why,
+                },
+                Err(too_old) => {
+                    handshakes.withdraw_duplicate_report(peer);
+                    let reason = too_old.to_string();
+                    if reason != last_logged {
+                        tracing::error!(peer, reason, "a peer is refused");
+                        last_logged.clone_from(&reason);
+                    }
+                    reason
+                }
             },
             Ok(Err(status)) => {
                 handshakes.withdraw_duplicate_report(peer);

@@ -133,10 +133,6 @@ pub(super) fn read_reply_headers(follower: u64, links: &Links, answer: &Metadata
     let reported = answer.get(LINKS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
     links.client_ports.read_reply_headers(follower, answer);
     links.note_two_way(follower, reported.unwrap_or(0));
-    if reported.is_none() {
-        // Releases before 0.1.4 send no probes, so their silence proves nothing.
-        links.called_by(follower);
-    }
     if let Some(Ok(heartbeat)) = answer.get_bin(HEARTBEAT_HEADER).map(MetadataValue::to_bytes) {
         links.offered_by(follower, &heartbeat);
     }

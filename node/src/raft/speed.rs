@@ -2,7 +2,7 @@
 //!
 //! A follower reports its own [`Speed`] in its replies to heartbeats. The leader summarizes the
 //! reports as [`Findings`], and sends those with its heartbeats. Both travel in a gRPC header,
-//! which is absent while all nodes are healthy. Older releases ignore it.
+//! which is absent while all nodes are healthy.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;

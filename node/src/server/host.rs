@@ -6,10 +6,8 @@
 mod container;
 mod dial;
 mod reload;
-#[doc(hidden)]
 pub mod restore;
 mod seal;
-#[doc(hidden)]
 pub mod single;
 pub mod traits;
 
@@ -20,7 +18,9 @@ use std::{fs, io};
 
 use container::ChainFile;
 use dial::{ClientPortDial, TlsDial};
+use futures_util::future::BoxFuture;
 use license::enrollment::EnrollmentRequest;
+use license::hosting::Hosting;
 use license::hostseal::OtherHost;
 use license::trust::VendorRoot;
 use pki::{Ca, ClientAuth, Shown, Trust};
@@ -34,11 +34,11 @@ use self::seal::Host;
 pub use self::seal::{Seal, Standing, look, seal_here, unseal};
 use crate::base::certificates::{Certificates, Refused};
 use crate::base::clock::Clock;
-use crate::base::config::{Checked, Config, ConfigError, Extras, Limits};
+use crate::base::config::{Checked, Config, ConfigError, Limits, MemberConfig};
 use crate::base::entropy::Entropy;
 use crate::base::telemetry::{Listener, Metrics};
 use crate::net::listener::{ClientThreads, Door, LateListener, PlainIncoming, Slots, TlsIncoming};
-use crate::server::node::{Additions, NodeError, Setup, World, run_with};
+use crate::server::node::{self, Listeners, NodeError, Setup, World};
 use crate::store;
 
 /// How long enrollment waits for a starting node to create its container, even on a slow disk.
@@ -132,55 +132,41 @@ pub enum HostError {
 ///
 /// # Errors
 /// [`HostError`] if the node cannot start or must stop.
-pub async fn run(
+pub fn run<'a>(
     config: Config,
     machine: Machine,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), HostError> {
-    run_with_extras(config, Extras::default(), machine, shutdown).await
-}
-
-/// Like [`run`], with the configuration's [`Extras`].
-///
-/// # Errors
-/// See [`run`].
-pub async fn run_with_extras(
-    config: Config,
-    extras: Extras,
-    machine: Machine,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), HostError> {
-    let Config { listen, limits, engine, .. } = &config;
-    let metrics = Arc::new(Metrics::new(engine.name()));
-    let accounts = account_verifier(&config, &extras, machine.clock.clone())?;
-    let Prepared { setup, world, client_listener, peer_listener, reloading: _reloading, seed } =
-        Prepared::new(&config, &extras, &machine, &metrics).await?;
-    let threads = client_threads()?;
-    let world = world.listening(
-        TlsIncoming::new(bind("listen.client", listen.client)?, client_listener)
-            .on(&threads)
-            .with_activity(&metrics.activity)
-            .handshakes_per_second(extras.handshakes_per_second),
-        TlsIncoming::new(bind("listen.peer", listen.peer)?, peer_listener),
-        health_listener("listen.health", listen.health, limits, &metrics)?,
-    );
-    let _account_refresh = accounts.clone().map(keep_current);
-    let replaces = extras.replaces.into_iter().map(|member| (member.id, member.endpoints));
-    let additions = Additions {
-        accounts,
-        replaces: replaces.collect(),
-        client_dial: Some(Arc::new(ClientPortDial::new(config.id.0, listen.client))),
-        ..Additions::default()
-    };
-    // Boxed, so that a caller's future stays within the compiler's depth limit.
-    Box::pin(crate::raft::seeded(seed, run_with(setup, world, additions, shutdown))).await?;
-    Ok(())
+    shutdown: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Result<(), HostError>> {
+    Box::pin(async move {
+        let Config { listen, limits, engine, .. } = &config;
+        let metrics = Arc::new(Metrics::new(engine.name()));
+        let accounts = account_verifier(&config, machine.clock.clone())?;
+        let mut prepared = Prepared::new(&config, &machine, &metrics, accounts.clone()).await?;
+        let threads = client_threads()?;
+        let clients =
+            TlsIncoming::new(bind("listen.client", listen.client)?, prepared.client_listener)
+                .on(&threads)
+                .with_activity(&metrics.activity)
+                .handshakes_per_second(config.handshakes_per_second);
+        let peers = TlsIncoming::new(bind("listen.peer", listen.peer)?, prepared.peer_listener);
+        let health = health_listener("listen.health", listen.health, limits, &metrics)?;
+        let listeners = Listeners {
+            clients: Box::new(clients),
+            peers: Box::new(peers),
+            health: Box::new(health),
+        };
+        let _account_refresh = accounts.map(keep_current);
+        prepared.world.client_dial =
+            Some(Arc::new(ClientPortDial::new(config.id.0, listen.client)));
+        let running = node::run(prepared.setup, prepared.world, listeners, shutdown);
+        Ok(crate::raft::seeded(prepared.seed, running).await?)
+    })
 }
 
 /// A node with its files open, which lacks only its listeners.
 struct Prepared {
     setup: Setup,
-    world: World<(), (), ()>,
+    world: World,
     client_listener: Door,
     peer_listener: Door,
     /// The task that reloads the certificates. Dropping it stops the task.
@@ -192,9 +178,9 @@ struct Prepared {
 impl Prepared {
     async fn new(
         config: &Config,
-        extras: &Extras,
         machine: &Machine,
         metrics: &Arc<Metrics>,
+        accounts: Option<Arc<Verifier>>,
     ) -> Result<Self, HostError> {
         let Checked { client: clients, peer: peers, vendor_roots } =
             check(config, &*machine.clock)?;
@@ -205,14 +191,9 @@ impl Prepared {
         // Lock the data directory first, so that a second process changes nothing.
         let disk = store::open(&config.data, config.engine)?;
         let act = config.act.unwrap_or_else(|| container::initial_activation_id(clients.ca()));
-        let container = container::open(
-            &config.data,
-            act,
-            &*disk,
-            &Host::of(config, extras)?,
-            &machine.entropy,
-        )
-        .await?;
+        let container =
+            container::open(&config.data, act, &*disk, &Host::of(config)?, &machine.entropy)
+                .await?;
         let chain = ChainFile(config.tls.container.clone());
         chain.warn_if_absent(config.id);
 
@@ -223,14 +204,14 @@ impl Prepared {
         let trust = Trust::new(&peers.cluster_cas())?;
         let client_certificate = Shown::new(&clients)?;
         let peer_certificate = Shown::new(&peers)?;
-        let mut tls = match extras.allow_tls12 {
+        let mut tls = match config.allow_tls12 {
             true => pki::server_config_with_tls12(&trust, &client_certificate)?,
             false => pki::server_config(&trust, &client_certificate, ClientAuth::Optional)?,
         };
         let mut shown =
             vec![("client", client_certificate.clone()), ("peer", peer_certificate.clone())];
         let mut public = None;
-        if let Some(files) = &extras.public_certificate {
+        if let Some(files) = &config.public_certificate {
             // An expired public certificate does not prevent a start: operators and the other nodes
             // do not use it.
             let pair =
@@ -279,9 +260,8 @@ impl Prepared {
             container,
             enrolled: Arc::new(chain),
             dial: Arc::new(dial),
-            clients: (),
-            peers: (),
-            health: (),
+            client_dial: None,
+            accounts,
             metrics: metrics.clone(),
             certificates,
             onlooker: Box::new(drop),
@@ -322,12 +302,10 @@ fn keep_current(verifier: Arc<Verifier>) -> AbortOnDropHandle<()> {
 
 fn account_verifier(
     config: &Config,
-    extras: &Extras,
     clock: Arc<dyn Clock>,
 ) -> Result<Option<Arc<Verifier>>, HostError> {
-    let settings = extras
-        .load_service_accounts(config)
-        .map_err(|wrong| HostError::Config { wrong: vec![wrong] })?;
+    let settings =
+        config.load_service_accounts().map_err(|wrong| HostError::Config { wrong: vec![wrong] })?;
     let unix_seconds = move || clock.wall().0 / 1_000;
     Ok(settings.map(|settings| Arc::new(Verifier::new(settings, &config.data, unix_seconds))))
 }
@@ -355,20 +333,7 @@ pub async fn enroll(
     config: &Config,
     entropy: &Arc<dyn Entropy>,
 ) -> Result<EnrollmentRequest, HostError> {
-    enroll_with_extras(config, &Extras::default(), entropy).await
-}
-
-/// Like [`enroll`], with the configuration's [`Extras`].
-///
-/// # Errors
-/// See [`enroll`].
-#[doc(hidden)]
-pub async fn enroll_with_extras(
-    config: &Config,
-    extras: &Extras,
-    entropy: &Arc<dyn Entropy>,
-) -> Result<EnrollmentRequest, HostError> {
-    let host = Host::of(config, extras)?;
+    let host = Host::of(config)?;
     let give_up = Instant::now() + FIRST_START_MAX;
     let container = loop {
         if let Some(opened) = container::read(&config.data, &host)? {
@@ -401,12 +366,14 @@ pub async fn enroll_with_extras(
 }
 
 fn setup(config: &Config, ca: &Ca, vendor_roots: Vec<VendorRoot>) -> Setup {
-    let members = config.members.iter().map(|member| (member.id, member.endpoints.clone()));
+    let endpoints = |member: &MemberConfig| (member.id, member.endpoints.clone());
     Setup {
         id: config.id,
         data: Some(config.data.clone()),
         proxies: config.proxies.iter().map(ToString::to_string).collect(),
-        members: members.collect(),
+        members: config.members.iter().map(endpoints).collect(),
+        replaces: config.replaces.iter().map(endpoints).collect(),
+        hosting: Hosting::Cluster,
         ca: ca.clone(),
         vendor_roots,
         limits: config.limits,

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use ledger::Event;
 use ledger::level::Level;
 use license::build::Build;
@@ -69,6 +70,10 @@ pub struct Setup {
     pub id: NodeId,
     /// The three members and their addresses.
     pub members: Vec<(NodeId, Endpoints)>,
+    /// The nodes of the single server that this node helps to replace.
+    pub replaces: Vec<(NodeId, Endpoints)>,
+    /// [`Hosting::Server`] for a node that shares its process with the others.
+    pub hosting: Hosting,
     /// The cluster CA.
     pub ca: Ca,
     /// The vendor roots that a new cluster trusts from the start.
@@ -87,7 +92,7 @@ pub struct Setup {
 }
 
 /// A node's injected dependencies: real ones in production, simulated ones in tests.
-pub struct World<C, P, H> {
+pub struct World {
     /// The boot clock and the wall clock.
     pub clock: Arc<dyn Clock>,
     /// The source of random bytes for keys and ids.
@@ -102,12 +107,10 @@ pub struct World<C, P, H> {
     pub enrolled: Arc<dyn Enrolled>,
     /// Opens connections to the other nodes.
     pub dial: Arc<dyn Dial>,
-    /// The listener for applications and operators.
-    pub clients: C,
-    /// The listener for the other nodes.
-    pub peers: P,
-    /// The listener for health checks, leader checks and metrics.
-    pub health: H,
+    /// Opens plain connections to the members' client ports. Without it, they are not probed.
+    pub client_dial: Option<Arc<dyn Dial>>,
+    /// Admits Kubernetes service accounts.
+    pub accounts: Option<Arc<service_accounts::Verifier>>,
     /// The node's metrics, which its listeners also update.
     pub metrics: Arc<Metrics>,
     /// The node's own certificates and its trust store.
@@ -116,38 +119,14 @@ pub struct World<C, P, H> {
     pub onlooker: Box<dyn FnOnce(Window) + Send>,
 }
 
-impl World<(), (), ()> {
-    #[doc(hidden)]
-    pub fn listening<C, P, H>(self, clients: C, peers: P, health: H) -> World<C, P, H> {
-        World {
-            clock: self.clock,
-            entropy: self.entropy,
-            boot: self.boot,
-            disk: self.disk,
-            container: self.container,
-            enrolled: self.enrolled,
-            dial: self.dial,
-            clients,
-            peers,
-            health,
-            metrics: self.metrics,
-            certificates: self.certificates,
-            onlooker: self.onlooker,
-        }
-    }
-}
-
-/// Settings that cannot be fields of [`Setup`], because that would break its public API.
-#[derive(Default)]
-pub(super) struct Additions {
-    /// Admits Kubernetes service accounts.
-    pub(super) accounts: Option<Arc<service_accounts::Verifier>>,
-    /// [`Hosting::Server`] for a node that shares its process with the others.
-    pub(super) hosting: Hosting,
-    /// The nodes of the single server that this node helps to replace.
-    pub(super) replaces: Vec<(NodeId, Endpoints)>,
-    /// Opens plain connections to the members' client ports. Without it, they are not probed.
-    pub(super) client_dial: Option<Arc<dyn Dial>>,
+/// A node's listeners.
+pub struct Listeners {
+    /// The listener for applications and operators.
+    pub clients: Box<dyn Incoming>,
+    /// The listener for the other nodes.
+    pub peers: Box<dyn Incoming>,
+    /// The listener for health checks, leader checks and metrics.
+    pub health: Box<dyn Incoming>,
 }
 
 /// Why a node stopped, or did not start.
@@ -214,30 +193,27 @@ pub enum NodeError {
 
 /// Runs a node until `shutdown`, then drains it.
 ///
-/// Call it inside [`raft::seeded`](crate::raft::seeded).
+/// Call it inside [`raft::seeded`](crate::raft::seeded). It is not an `async fn`, because each crate
+/// that awaits one compiles its body again.
 ///
 /// # Errors
 /// [`NodeError`] if the node cannot start or must stop. The process must then exit.
-pub async fn run<C, P, H>(
+pub fn run<'a>(
     setup: Setup,
-    world: World<C, P, H>,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), NodeError>
-where
-    C: Incoming + 'static,
-    P: Incoming + 'static,
-    H: Incoming + 'static,
-{
-    Box::pin(run_with(setup, world, Additions::default(), shutdown)).await
+    world: World,
+    listeners: Listeners,
+    shutdown: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Result<(), NodeError>> {
+    Box::pin(run_and_drain(setup, world, listeners, shutdown))
 }
 
-/// Like [`run`], with [`Additions`].
-pub(super) async fn run_with(
+async fn run_and_drain(
     setup: Setup,
-    world: World<impl Incoming + 'static, impl Incoming + 'static, impl Incoming + 'static>,
-    Additions { accounts, hosting, replaces, client_dial }: Additions,
-    shutdown: impl Future<Output = ()>,
+    world: World,
+    Listeners { mut clients, mut peers, mut health }: Listeners,
+    shutdown: BoxFuture<'_, ()>,
 ) -> Result<(), NodeError> {
+    let hosting = setup.hosting;
     let World {
         clock,
         entropy,
@@ -246,9 +222,8 @@ pub(super) async fn run_with(
         container,
         enrolled,
         dial,
-        clients,
-        peers,
-        health,
+        client_dial,
+        accounts,
         metrics,
         certificates,
         onlooker,
@@ -261,7 +236,7 @@ pub(super) async fn run_with(
     let view = machine.view();
     let level_guard = LevelGuard::new();
     let events = view.events();
-    let configured = setup.members.iter().chain(&replaces);
+    let configured = setup.members.iter().chain(&setup.replaces);
     let configured = configured.map(|(node, endpoints)| (node.0, endpoints.peer.clone()));
     let mut incarnation = Incarnation([0; 16]);
     entropy.fill(&mut incarnation.0);
@@ -322,7 +297,8 @@ pub(super) async fn run_with(
         view.clone(),
         entropy.clone(),
     );
-    let roster = Roster::new(setup.members.clone(), replaces, raft.clone(), view.clone());
+    let roster =
+        Roster::new(setup.members.clone(), setup.replaces.clone(), raft.clone(), view.clone());
     let repairs = Repairs::new(setup.id, shares.clone(), peer_pool.clone());
     let witness = Arc::new(Witness::new(shares.clone(), view.clone(), clock.clone()));
     let formation = Arc::new(Bootstrapper {
@@ -389,7 +365,6 @@ pub(super) async fn run_with(
         .spawn(spawn_abortable(history_backfill::run(view.history().clone(), peer_pool.clone())));
     background.spawn(spawn_abortable(notify_waiters(service.clone(), view.clone(), events)));
 
-    let (mut clients, mut peers, mut health) = (clients, peers, health);
     clients.listen().and(peers.listen()).and(health.listen()).map_err(NodeError::Listen)?;
     let (closer, closing_clients) = closing();
     let (peer_closer, closing_peers) = closing();

@@ -13,7 +13,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 
-use super::{Write, Writes, frame, keys};
+use super::{Writes, frame, keys};
 
 const PAGE_BYTES: usize = 4_096;
 /// The number of pages in the ring, and so the most syncs between two durable commits.
@@ -80,11 +80,6 @@ impl Journal {
         let mut page = [0; PAGE_BYTES - HEAD_BYTES - 1];
         self.unsynced = self.unsynced.take().and_then(|mut unsynced| {
             for write in writes.iter() {
-                // A 0.1.1 binary that is started by mistake ignores the journal, and deletes
-                // the chunks of any snapshot whose header it does not find.
-                if matches!(write, Write::Put(key, _) if keys::snapshot_id(key).is_some()) {
-                    return None;
-                }
                 let free = &mut page[unsynced.len()..];
                 unsynced.extend_from_slice(postcard::to_slice(&Some(write), free).ok()?);
             }

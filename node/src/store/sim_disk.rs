@@ -147,7 +147,6 @@ impl Platter {
     }
 
     /// Returns the number of completed syncs.
-    #[doc(hidden)]
     pub fn syncs(&self) -> u64 {
         self.state().syncs
     }

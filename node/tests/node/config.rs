@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use license::product::WallTime;
-use node::clock::Clock;
-use node::config::{Config, ConfigError, Network};
-use node::entropy::Entropy;
-use node::host::{self, Machine};
+use node::base::clock::Clock;
+use node::base::config::{Config, ConfigError, Network};
+use node::base::entropy::Entropy;
+use node::server::host::{self, Machine};
 use pki::{Authority, UnixTime, Validity};
 
 const EXAMPLE: &str = include_str!("../../../deploy/node.example.toml");
@@ -358,7 +358,7 @@ async fn a_node_does_not_start_if_the_check_fails() {
         entropy: Arc::new(FixedEntropy),
         reload: Arc::default(),
     };
-    let result = host::run(config, machine, std::future::pending()).await;
+    let result = host::run(config, machine, Box::pin(std::future::pending())).await;
     let message = result.expect_err("it does not start").to_string();
     assert_eq!(message, wrong.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
     assert!(message.contains("chmod o="), "{message}");

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use enrollment::{NotVouched, check_request};
 use license::container::Container;
 use license::product::{ActId, ClusterId, NodeId, WallTime};
 use license::rand_core::UnwrapErr;
 use license::request::{ClusterRequest, ContainerRequest};
-use node::enrollment::{NotVouched, check_request};
 use pki::{Authority, ContainerRefusal, ContainerSubject, Pem, UnixTime, Validity};
 
 const CLUSTER: ClusterId = ClusterId(*b"a cluster of us3");

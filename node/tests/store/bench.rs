@@ -7,7 +7,7 @@ use ledger::time::{ClusterTime, Stamp};
 use node::raft::{Entry, EntryPayload, LogId, Vote, log_id};
 use node::store::Disk;
 use node::store::log::Log;
-use node::store::machine::Machine;
+use node::store::state_machine::Machine;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 /// Returns an entry with an empty batch, whose timestamp is derived from `index`.

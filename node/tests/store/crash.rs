@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use node::raft::{Endpoints, Entry, EntryPayload, Membership, TypeConfig, Vote, log_id};
 use node::store::log::{Flush, Log};
-use node::store::machine::Machine;
-use node::store::mem::{Platter, Survives};
+use node::store::sim_disk::{Platter, Survives};
+use node::store::state_machine::Machine;
 use node::store::{Operation, keys};
 use openraft::storage::{
     IOFlushed, RaftLogReader, RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder,

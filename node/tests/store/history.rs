@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use node::raft::{LogId, Vote, log_id};
 use node::store::log::Log;
-use node::store::mem::{Platter, Survives};
+use node::store::sim_disk::{Platter, Survives};
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
 use proptest::prelude::*;
 

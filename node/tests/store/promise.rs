@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use node::raft::{Entry, LogId, Vote, log_id};
 use node::store::log::Log;
-use node::store::mem::{Platter, Survives};
-use node::store::memory::{Memory, NODES_MAX};
-use node::store::promise::Promise;
+use node::store::peer_watermarks::{Memory, NODES_MAX};
+use node::store::sim_disk::{Platter, Survives};
+use node::store::watermark::Promise;
 use openraft::storage::{IOFlushed, RaftLogStorage, RaftLogStorageExt};
 use proptest::prelude::*;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use node::raft::TypeConfig;
 use node::store::log::Log;
-use node::store::machine::Machine;
-use node::store::mem::Platter;
+use node::store::sim_disk::Platter;
+use node::store::state_machine::Machine;
 use node::store::{Disk, EngineKind};
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::store::mem::Survives;
+use node::store::sim_disk::Survives;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 

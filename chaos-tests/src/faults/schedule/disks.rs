@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use node::store::Operation;
-use node::store::mem::Survives;
+use node::store::sim_disk::Survives;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;

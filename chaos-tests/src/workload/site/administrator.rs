@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use license::product::{LicenseId, ProductCode};
 use license::terms::Terms;
-use node::identity::token_digest;
+use node::net::identity::token_digest;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;

@@ -10,9 +10,9 @@ use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::enrollment::EnrollmentRequest;
-use node::config::{Config, Extras};
-use node::entropy::Entropy;
-use node::host;
+use node::base::config::Config;
+use node::base::entropy::Entropy;
+use node::server::host;
 use serde::Serialize;
 
 use super::{Call, SystemEntropy};
@@ -62,11 +62,11 @@ struct Asked {
 
 impl Enroll {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let (config, extras) = Config::load_with_extras(&self.config).map_err(Failure::usage)?;
+        let config = Config::load(&self.config).map_err(Failure::usage)?;
         let existing = Existing::forced(self.force);
         let output = self.output.unwrap_or_else(|| format!("node-{}.enroll", config.id.0).into());
         files::must_be_new("enrollment request", &output, existing)?;
-        let request = admin::connection::runtime()?.block_on(ask_with_extras(&config, &extras))?;
+        let request = admin::connection::runtime()?.block_on(ask(&config))?;
         let bytes = request.encode();
         files::write("enrollment request", &output, &bytes, Access::Shared, existing)?;
         let foreign_owner = foreign_owner(&config);
@@ -122,13 +122,6 @@ fn foreign_owner(config: &Config) -> Option<(PathBuf, u32)> {
 
 /// The request of the node that `config` describes.
 pub async fn ask(config: &Config) -> Result<EnrollmentRequest, Failure> {
-    ask_with_extras(config, &Extras::default()).await
-}
-
-pub(crate) async fn ask_with_extras(
-    config: &Config,
-    extras: &Extras,
-) -> Result<EnrollmentRequest, Failure> {
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    host::enroll_with_extras(config, extras, &entropy).await.map_err(super::failure_of)
+    host::enroll(config, &entropy).await.map_err(super::failure_of)
 }

@@ -8,9 +8,9 @@ use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files;
-use node::config::Config;
-use node::entropy::Entropy;
-use node::host::restore::{Preparation, RestoreFile};
+use node::base::config::Config;
+use node::base::entropy::Entropy;
+use node::server::host::restore::{Preparation, RestoreFile};
 use serde_json::json;
 
 use super::{Call, SystemEntropy, failure_of};
@@ -41,7 +41,7 @@ pub(super) struct PrepareRestore {
 
 impl PrepareRestore {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let (config, extras) = Config::load_with_extras(&self.config).map_err(Failure::usage)?;
+        let config = Config::load(&self.config).map_err(Failure::usage)?;
         let name = self.file.display();
         let file: serde_json::Result<RestoreFile> = match self.file.as_os_str() == "-" {
             true => serde_json::from_reader(std::io::stdin().take(BYTES_MAX)),
@@ -63,7 +63,7 @@ impl PrepareRestore {
         }
         let changed = state != Preparation::Done && !self.check;
         let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-        let prepared = changed.then(|| file.prepare(&config, &extras, &entropy));
+        let prepared = changed.then(|| file.prepare(&config, &entropy));
         let old_data = prepared.transpose().map_err(failure_of)?.flatten();
         let result = json!({ "node": file.node, "changed": changed, "old_data": old_data });
         call.console.result(&result, |page| {

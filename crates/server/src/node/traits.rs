@@ -7,8 +7,8 @@ use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use license::traits::{Trait, TraitKind};
-use node::config::Config;
-use node::host::{self, Seal};
+use node::base::config::Config;
+use node::server::host::{self, Seal};
 use serde::Serialize;
 
 use super::Call;

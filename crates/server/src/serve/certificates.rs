@@ -10,7 +10,7 @@ use admin::world::World;
 use common::failure::Failure;
 use common::files::{self, Existing};
 use license::product::WallTime;
-use node::config::Config;
+use node::base::config::Config;
 use pki::{Authority, Identity, Profile, Role, UnixTime, Validity};
 use trine_client::credentials::CredentialsFile;
 
@@ -65,14 +65,14 @@ pub(super) async fn renew_in(
     };
     let is_due =
         |identity: &Identity| valid(pki, identity, &state.names, RENEW_DAYS, world).is_none();
-    let (configs, extras) = dir.configs(state)?;
+    let configs = dir.configs(state)?;
     let mut failed = None;
     for config in &configs {
         let identity = Identity::node(config.id.0).map_err(Failure::failed)?;
         let is_due = is_due(&identity);
         if is_due || !config.tls.container.exists() {
             // First, because the node's certificate tells whether both are done.
-            match crate::node::ask_with_extras(config, &extras).await {
+            match crate::node::ask(config).await {
                 Ok(request) => {
                     let (days, anew) = (admin::enroll::DAYS, Existing::Replace);
                     authority::certify(&ca, pki, &request, days, anew, world)?;

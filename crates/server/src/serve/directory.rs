@@ -19,7 +19,7 @@ use admin::context::{self, ContextFile, Pair, Target};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::{ActId, NodeId};
-use node::config::{Config, Extras, SingleServer};
+use node::base::config::{Config, SingleServer};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use trine_client::Endpoint;
@@ -235,7 +235,7 @@ impl ServerDir {
         }
     }
 
-    pub(super) fn configs(&self, state: &State) -> Result<([Config; 3], Extras), Failure> {
+    pub(super) fn configs(&self, state: &State) -> Result<[Config; 3], Failure> {
         let server = SingleServer {
             dir: &self.0,
             nodes: state.nodes.map(NodeId),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use ledger::backup::Backup;
-use node::config::SingleServer;
+use node::base::config::SingleServer;
 use trine_os::fs::{escape_name, unescape_name};
 
 use super::directory::{ServerDir, State, sync};
@@ -36,13 +36,11 @@ impl Keys {
     }
 
     /// A node's container, if it opens on any machine.
-    #[doc(hidden)]
     pub fn container(&self, node: u64) -> Option<&[u8]> {
         self.file(&format!("node-{node}/{PORTABLE}"))
     }
 
     /// A file by its path in the server's directory.
-    #[doc(hidden)]
     pub fn file(&self, path: &str) -> Option<&[u8]> {
         self.0.get(path).map(Vec::as_slice)
     }
@@ -126,7 +124,7 @@ impl ServerDir {
         }
         // The backup warns if too few of them open.
         for config in self.configs(&self.started()?).into_iter().flat_map(|it| it.0) {
-            if let Ok(Some(container)) = node::host::unseal(&config) {
+            if let Ok(Some(container)) = node::server::host::unseal(&config) {
                 keys.0.insert(format!("{}/{PORTABLE}", config.id), container);
             }
         }
@@ -181,12 +179,12 @@ impl ServerDir {
         }
         // A container of the backup that does not open here gives way to a new one.
         let (mut unusable, mut failed) = (Vec::new(), None);
-        let (configs, extras) = self.configs(&state)?;
+        let configs = self.configs(&state)?;
         for config in configs {
             if let Some(container) = keys.container(config.id.0) {
                 files::private_dir("directory", &config.data)?;
                 let sealed =
-                    node::host::seal_here(&config, &extras, container, Arc::new(SystemEntropy));
+                    node::server::host::seal_here(&config, container, Arc::new(SystemEntropy));
                 sealed.map_err(|error| {
                     failure_of(error).next(format!(
                         "if this machine lacks the key file or TPM, remove [container] from {}, and run this again",
@@ -194,7 +192,7 @@ impl ServerDir {
                     ))
                 })?;
             }
-            let opens = match node::host::look(&config) {
+            let opens = match node::server::host::look(&config) {
                 Ok(seal) => seal.container.is_none_or(|(_, standing)| standing.opens),
                 // One may be damaged. If more fail, the key file or the TPM is missing.
                 Err(error) => failed.replace(failure_of(error)).map_or(Ok(false), Err)?,

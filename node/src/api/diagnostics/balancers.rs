@@ -52,14 +52,6 @@ struct Report {
     holds_ip: bool,
     /// How long the report is valid. The next probe is due well within this time.
     valid_ms: u64,
-    #[serde(flatten)]
-    faults: Faults,
-}
-
-/// Releases before 0.1.5 send none of these.
-#[derive(Deserialize, Default)]
-#[serde(default)]
-struct Faults {
     closed_client_ports: Vec<u64>,
     closed_health_ports: Vec<u64>,
     peer_answers: Option<bool>,
@@ -114,10 +106,10 @@ impl Balancers {
             state: report.state.clone(),
             holds_ip: report.holds_ip,
             age_ms: at.elapsed().as_millis() as u64,
-            closed_client_ports: truncated(&report.faults.closed_client_ports),
-            closed_health_ports: truncated(&report.faults.closed_health_ports),
-            peer_answers: report.faults.peer_answers,
-            log_is_failing: report.faults.log_is_failing,
+            closed_client_ports: truncated(&report.closed_client_ports),
+            closed_health_ports: truncated(&report.closed_health_ports),
+            peer_answers: report.peer_answers,
+            log_is_failing: report.log_is_failing,
         };
         let reports = self.current();
         v2::ListBalancersReply {
@@ -145,6 +137,7 @@ mod tests {
         let report = serde_json::json!({
             "address": format!("10.0.0.{host}"), "peer": "10.0.0.2", "virtual_ip": "10.0.0.100",
             "state": state, "holds_ip": false, "valid_ms": 2_000,
+            "closed_client_ports": [], "closed_health_ports": [], "log_is_failing": false,
         });
         report.to_string().into_bytes()
     }

@@ -120,8 +120,8 @@ impl Seats {
             request::drop_unused_fingerprint(ledger, &acquire, &mut options);
             ledger.level()
         });
-        // Drop the options that the cluster's feature level does not know. Below level 4, as with
-        // an older release, the caller itself checks the features of its grant.
+        // Drop the options that the cluster's feature level does not know. Below level 4, the
+        // caller itself checks the features of its grant.
         options.retain(|it| level >= Level::FOUR || !matches!(it, AcquireOption::Features(_)));
         options.retain(|it| level >= Level::FIVE || *it != AcquireOption::Reclaim);
         options.retain(|it| level >= Level::SIX || *it != AcquireOption::Paused);

@@ -99,7 +99,6 @@ impl Config {
     }
 
     /// Reads the certificate and key of `[tls.public]`. Checks the dates only if `now` is given.
-    #[doc(hidden)]
     pub fn check_public(
         &self,
         pair: &Pair,

@@ -17,30 +17,18 @@ use super::tables::{
     TlsTable, TrustTable,
 };
 use super::{
-    Config, ConfigError, ContainerSeal, Extras, Format, Level, Limits, Listen, Log, MemberConfig,
-    Network, Pair, Snapshots, Tls, place,
+    Config, ConfigError, ContainerSeal, Format, Level, Limits, Listen, Log, MemberConfig, Network,
+    Pair, Snapshots, Tls, place,
 };
 use crate::base::engine::EngineKind;
 use crate::base::raft_types::Endpoints;
 
-pub(super) fn parse(text: &str, file: &Path) -> Result<(Config, Extras), ConfigError> {
+pub(super) fn parse(text: &str, file: &Path) -> Result<Config, ConfigError> {
     let read: File = toml::from_str(text).map_err(|error| ConfigError::Syntax {
         file: file.to_owned(),
         problem: one_line(&error, text),
     })?;
-    let reader = Reader { file };
-    let rate = read.limits.as_ref().and_then(|limits| limits.handshakes_per_second);
-    let backup = read.backup.clone().unwrap_or_default();
-    let extras = Extras {
-        backup_recipients: backup.recipients,
-        backup_plan: backup.plan.map(|path| reader.path("backup.plan", path)).transpose()?,
-        allow_tls12: read.tls.allow_tls12.unwrap_or(false),
-        public_certificate: reader.pair("tls.public", read.tls.public.clone())?,
-        tpm: read.container.as_ref().and_then(|container| container.tpm),
-        replaces: reader.replaces(&read)?,
-        ..reader.extras(rate, read.trust.service_accounts.clone())?
-    };
-    Ok((reader.config(read)?, extras))
+    Reader { file }.config(read)
 }
 
 /// Returns the TOML parser's message and line number, without its source excerpt.
@@ -57,16 +45,17 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn extras(&self, rate: Option<u64>, accounts: Option<PathBuf>) -> Result<Extras, ConfigError> {
-        let default = Extras::default();
-        let default_rate = default.handshakes_per_second.get();
-        let rate = self.count("handshakes_per_second", rate, default_rate, 1..=1_000_000)?;
-        let accounts = accounts.map(|path| self.path("trust.service_accounts", path));
-        Ok(Extras {
-            handshakes_per_second: NonZeroU32::new(rate).expect("its range starts at 1"),
-            service_accounts: accounts.transpose()?,
-            ..default
-        })
+    fn handshake_rate(&self, rate: Option<u64>) -> Result<NonZeroU32, ConfigError> {
+        let rate = self.count("handshakes_per_second", rate, 2_000, 1..=1_000_000)?;
+        Ok(NonZeroU32::new(rate).expect("its range starts at 1"))
+    }
+
+    fn optional_path(
+        &self,
+        key: &str,
+        path: Option<PathBuf>,
+    ) -> Result<Option<PathBuf>, ConfigError> {
+        path.map(|path| self.path(key, path)).transpose()
     }
 
     /// Validates `[[replaces]]`: the nodes of the single server that this cluster replaces.
@@ -88,25 +77,37 @@ impl Reader<'_> {
     }
 
     fn config(&self, file: File) -> Result<Config, ConfigError> {
+        let replaces = self.replaces(&file)?;
         let members = self.members(&file)?;
         let listen = self.listen(&file.listen)?;
         let data = self.path("data", file.data)?;
-        let tls = self.tls(file.tls, &data)?;
         let storage = file.storage.unwrap_or_default();
+        let container = file.container.unwrap_or_default();
+        let limits = file.limits.unwrap_or_default();
+        let backup = file.backup.unwrap_or_default();
+        let accounts = file.trust.service_accounts.clone();
         let config = Config {
             file: self.file.to_owned(),
             id: NodeId(file.id),
-            data,
             act: file.act.map(ActId),
             listen,
             members,
-            tls,
+            replaces,
+            allow_tls12: file.tls.allow_tls12.unwrap_or(false),
+            public_certificate: self.pair("tls.public", file.tls.public.clone())?,
+            tls: self.tls(file.tls, &data)?,
+            data,
             proxies: self.proxies(file.proxy)?,
             snapshots: self.snapshots(&storage)?,
             engine: self.engine(storage)?,
-            container: self.container(file.container.unwrap_or_default())?,
+            tpm: container.tpm,
+            container: self.container(container)?,
+            service_accounts: self.optional_path("trust.service_accounts", accounts)?,
             vendor_roots: self.vendor_roots(file.trust, file.act.is_some())?,
-            limits: self.limits(file.limits.unwrap_or_default())?,
+            handshakes_per_second: self.handshake_rate(limits.handshakes_per_second)?,
+            limits: self.limits(limits)?,
+            backup_recipients: backup.recipients,
+            backup_plan: self.optional_path("backup.plan", backup.plan)?,
             log: self.log(file.log.unwrap_or_default())?,
         };
         self.check_own_addresses(&config)?;

@@ -130,8 +130,8 @@ impl Prover {
     }
 }
 
-/// Builds the request, and returns whether it is one for `VouchMixed`. Earlier releases lack that
-/// call, so a batch of only leases does not use it.
+/// Builds the request, and returns whether it is one for `VouchMixed`. A batch of only leases is
+/// one for `Vouch`.
 fn vouch_request(batch: &[&Pending]) -> Result<(VouchRequest, bool), String> {
     let index = batch.iter().map(|pending| pending.index).max().unwrap_or(0);
     let leases: Option<Vec<_>> =

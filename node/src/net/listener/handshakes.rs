@@ -40,7 +40,7 @@ const FEW_PER_SECOND: u32 = 8;
 /// balancer before. Two balancers pass on this many at once.
 const SHORT_LENGTH: usize = 128;
 const SHORT_WAIT: Duration = Duration::from_secs(3);
-/// Clients of release 0.1.1 give up before this.
+/// A caller that has waited this long is about to give up.
 const LONG_WAIT: Duration = Duration::from_secs(6);
 /// While callers have waited for [`LONG_WAIT`], the newest caller gets one permit in this many.
 const NEWEST_EVERY: u64 = 5;

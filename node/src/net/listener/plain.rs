@@ -6,6 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -21,7 +22,7 @@ pub struct PlainIncoming {
     slots: Slots,
     header_timeout: Duration,
     /// Connections that wait for their first bytes.
-    pending: JoinSet<Option<Connection<TcpStream>>>,
+    pending: JoinSet<Option<Connection>>,
 }
 
 impl PlainIncoming {
@@ -54,22 +55,22 @@ impl PlainIncoming {
 }
 
 impl Incoming for PlainIncoming {
-    type Stream = TcpStream;
-
     fn listen(&mut self) -> io::Result<()> {
         self.listener.listen().map(drop)
     }
 
-    async fn accept(&mut self) -> Connection<TcpStream> {
-        loop {
-            tokio::select! {
-                Some(ready) = self.pending.join_next() => {
-                    if let Ok(Some(connection)) = ready {
-                        return connection;
+    fn accept(&mut self) -> BoxFuture<'_, Connection> {
+        Box::pin(async {
+            loop {
+                tokio::select! {
+                    Some(ready) = self.pending.join_next() => {
+                        if let Ok(Some(connection)) = ready {
+                            return connection;
+                        }
                     }
+                    (stream, from) = self.listener.accept() => self.admit(stream, from),
                 }
-                (stream, from) = self.listener.accept() => self.admit(stream, from),
             }
-        }
+        })
     }
 }

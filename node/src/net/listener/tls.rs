@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use dial::probe;
+use futures_util::future::BoxFuture;
 use pki::{IdentityError, Summary, Trust};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
@@ -15,7 +16,6 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use trine_os::watchdog;
 
 use super::handshakes::{HandshakePermit, Handshakes};
@@ -35,8 +35,6 @@ use crate::net::revocable_stream::Guarded;
 const FIRST_SIGNAL: Duration = Duration::from_millis(200);
 /// The time between further signals, and from the last one until the connection is closed.
 const SIGNAL_EVERY: Duration = Duration::from_secs(8);
-
-type Stream = Guarded<TlsStream<Announced>>;
 
 /// The settings of a TLS listener, which decide what connections it accepts.
 #[derive(Debug, Clone)]
@@ -62,7 +60,7 @@ pub struct TlsIncoming {
     listener: LateListener,
     settings: Door,
     /// One task for each connection that has not finished its handshake. Each has a deadline.
-    handshake_tasks: JoinSet<Option<Connection<Stream>>>,
+    handshake_tasks: JoinSet<Option<Connection>>,
     warnings: Arc<Warnings>,
     handshakes: Option<Handshakes>,
     runtime: Option<Handle>,
@@ -185,8 +183,6 @@ impl TlsIncoming {
 }
 
 impl Incoming for TlsIncoming {
-    type Stream = Stream;
-
     fn listen(&mut self) -> io::Result<()> {
         self.listener.listen().map(drop)
     }
@@ -195,19 +191,21 @@ impl Incoming for TlsIncoming {
         self.runtime.clone().unwrap_or_else(Handle::current)
     }
 
-    async fn accept(&mut self) -> Connection<Self::Stream> {
-        loop {
-            self.watched.get_or_insert_with(watchdog::Loop::register).turned();
-            tokio::select! {
-                () = sleep(watchdog::TURN_MAX) => {}
-                Some(joined) = self.handshake_tasks.join_next() => {
-                    if let Ok(Some(connection)) = joined {
-                        return connection;
+    fn accept(&mut self) -> BoxFuture<'_, Connection> {
+        Box::pin(async {
+            loop {
+                self.watched.get_or_insert_with(watchdog::Loop::register).turned();
+                tokio::select! {
+                    () = sleep(watchdog::TURN_MAX) => {}
+                    Some(joined) = self.handshake_tasks.join_next() => {
+                        if let Ok(Some(connection)) = joined {
+                            return connection;
+                        }
                     }
+                    (stream, from) = self.listener.accept() => self.spawn_handshake(stream, from),
                 }
-                (stream, from) = self.listener.accept() => self.spawn_handshake(stream, from),
             }
-        }
+        })
     }
 }
 
@@ -281,7 +279,7 @@ impl Door {
         mut slot: Slot,
         warnings: &Warnings,
         handshakes: Option<&Handshakes>,
-    ) -> Result<Connection<Stream>, Refused> {
+    ) -> Result<Connection, Refused> {
         let too_slow = |_| Refused::TooSlow(self.handshake);
         let deadline = Instant::now() + self.handshake;
         let activity = slot.activity().clone();

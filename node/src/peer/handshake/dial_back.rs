@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::try_join;
 use license::product::NodeId;
-use wire::peer::{PresentReply, PresentRequest};
+use wire::peer::{BuildRequest, PresentReply, PresentRequest};
 
 use super::origin::Origin;
+use super::version::require_supported;
 use super::watermarks::{promise, to_wire};
 use super::{HandshakeError, PeerHandshakes};
 use crate::base::raft_types::Entry;
@@ -68,8 +70,13 @@ impl PeerHandshakes {
                 "it is not a known member of this cluster".to_owned(),
             ));
         };
-        match tokio::time::timeout(DIAL_BACK_MAX, client.present(PresentRequest {})).await {
-            Ok(Ok(reply)) => Ok((address, reply.into_inner())),
+        let mut other = client.clone();
+        let calls = try_join(client.present(PresentRequest {}), other.build(BuildRequest {}));
+        match tokio::time::timeout(DIAL_BACK_MAX, calls).await {
+            Ok(Ok((reply, build))) => {
+                require_supported(node, build.into_inner())?;
+                Ok((address, reply.into_inner()))
+            }
             Ok(Err(status)) => Err(unreached(&address, status.message().to_owned())),
             Err(_) => Err(unreached(&address, "no answer in time".to_owned())),
         }

@@ -3,6 +3,7 @@
 use license::product::{ClusterId, NodeId};
 use tonic::Status;
 
+use super::version::OLDEST_PEER;
 use super::watermarks::describe_log_id;
 use crate::base::raft_types::LogId;
 use crate::store::watermark::Promise;
@@ -13,6 +14,11 @@ pub(crate) enum HandshakeError {
     /// The call carries no incarnation id.
     #[error("the caller did not identify its process; run matching versions")]
     NoIncarnation,
+    /// The peer's release is too old for a rolling upgrade.
+    #[error(
+        "{node} runs Trine {version}, which is older than {OLDEST_PEER}; upgrade {node}. From such a release, stop all nodes, upgrade them, and then start them"
+    )]
+    TooOld { node: NodeId, version: String },
     /// No process answers at the member address.
     #[error(
         "{node} is unreachable at {address}: {reason}; the other nodes must be able to reach it at its member address"

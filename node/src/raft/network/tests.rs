@@ -9,9 +9,10 @@ use license::product::NodeId;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::*;
+use crate::net::listener::Stream as PeerStream;
 use crate::peer::fencing::Fencing;
 use crate::peer::handshake::origin::KnownOrigin;
-use crate::peer::pool::{Dial, Dialing, Incarnation, Stream as PeerStream};
+use crate::peer::pool::{Dial, Dialing, Incarnation};
 use crate::raft::{Entry, EntryPayload, log_id};
 use crate::store::log::Log;
 use crate::store::sim_disk::Platter;

@@ -9,8 +9,9 @@ use pki::{Fingerprint, Trust};
 use rustls::{CertificateError, ClientConfig, Error};
 use tokio_rustls::TlsConnector;
 
+use crate::net::listener::Stream;
 use crate::net::revocable_stream::Guarded;
-use crate::peer::pool::{Dial, Dialing, Stream};
+use crate::peer::pool::{Dial, Dialing};
 
 /// The timeout for connecting and the TLS handshake. A healthy node needs a fraction of it.
 const DIAL_MAX: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::seal::Host;
 use super::{HostError, container};
-use crate::base::config::{Config, Extras};
+use crate::base::config::Config;
 use crate::base::entropy::Entropy;
 use crate::store::directory::{RESTORE_MARKER, SET_ASIDE, lock};
 
@@ -57,10 +57,9 @@ impl RestoreFile {
     pub fn prepare(
         &self,
         config: &Config,
-        extras: &Extras,
         entropy: &Arc<dyn Entropy>,
     ) -> Result<Option<PathBuf>, HostError> {
-        let (data, host) = (&config.data, Host::of(config, extras)?);
+        let (data, host) = (&config.data, Host::of(config)?);
         let failed = |error: io::Error| HostError::Container {
             path: container::file(data),
             reason: format!("cannot prepare its directory: {error}"),

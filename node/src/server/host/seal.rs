@@ -13,7 +13,7 @@ use license::traits::{Tolerance, Traits};
 use trine_host::tpm::{self, OpenError, TpmError, TpmKey};
 
 use super::{HostError, container};
-use crate::base::config::{Config, Extras, FILE_BYTES_MAX};
+use crate::base::config::{Config, FILE_BYTES_MAX};
 use crate::base::entropy::{Entropy, EntropyRng};
 use crate::store::recovery::Recovery;
 
@@ -32,13 +32,13 @@ pub(super) struct Host {
 
 impl Host {
     /// Collects this host's fingerprint, including the key file that `config` names.
-    pub(super) fn of(config: &Config, extras: &Extras) -> Result<Self, HostError> {
+    pub(super) fn of(config: &Config) -> Result<Self, HostError> {
         let key =
             config.container_key().map_err(|wrong| HostError::Config { wrong: vec![wrong] })?;
         let traits = trine_host::server_traits(key.as_deref());
         let tpm =
-            extras.tpm.or((key.is_some() || !trine_host::BINDS_SERVERS_TO_TPM).then_some(false));
-        let backup = (extras.backup_recipients.clone(), extras.backup_plan.clone());
+            config.tpm.or((key.is_some() || !trine_host::BINDS_SERVERS_TO_TPM).then_some(false));
+        let backup = (config.backup_recipients.clone(), config.backup_plan.clone());
         let tolerance = config.container.tolerance;
         Ok(Self { traits, tolerance, tpm, bound: OnceLock::new(), backup })
     }
@@ -88,7 +88,7 @@ impl Host {
                 "the host has changed; the container is resealed to the new host fingerprint"
             );
         }
-        // Binding an existing container takes a setting, because release 0.1.1 cannot open it then.
+        // Binding an existing container takes a setting, because it then opens only with this TPM.
         let before = self.bound.get().copied();
         let key = self.tpm_key(path, || before)?;
         if before.is_some() && key.is_none() {
@@ -181,7 +181,7 @@ pub struct Standing {
 /// # Errors
 /// [`HostError`] when the key file or the container cannot be read.
 pub fn look(config: &Config) -> Result<Seal, HostError> {
-    let Host { traits, tolerance, .. } = Host::of(config, &Extras::default())?;
+    let Host { traits, tolerance, .. } = Host::of(config)?;
     let path = container::file(&config.data);
     let container = match input::read(&path, FILE_BYTES_MAX) {
         Ok(bytes) => {
@@ -202,24 +202,21 @@ pub fn look(config: &Config) -> Result<Seal, HostError> {
 }
 
 /// Returns the node's unsealed container for an encrypted backup, or `None` if it has none.
-#[doc(hidden)]
 pub fn unseal(config: &Config) -> Result<Option<Vec<u8>>, HostError> {
-    let opened = container::read(&config.data, &Host::of(config, &Extras::default())?)?;
+    let opened = container::read(&config.data, &Host::of(config)?)?;
     Ok(opened.map(|opened| opened.container.encode().to_vec()))
 }
 
 /// Seals the result of [`unseal`] to this host, as the node's container.
-#[doc(hidden)]
 pub fn seal_here(
     config: &Config,
-    extras: &Extras,
     unsealed: &[u8],
     entropy: Arc<dyn Entropy>,
 ) -> Result<(), HostError> {
     let path = container::file(&config.data);
     let container = Container::decode(unsealed)
         .map_err(|error| failed(&path, format!("its copy in the backup is unusable: {error}")))?;
-    Host::of(config, extras)?.seal(&path, &container, &entropy)
+    Host::of(config)?.seal(&path, &container, &entropy)
 }
 
 fn decode(path: &Path, file: &[u8]) -> Result<SealedContainer, HostError> {

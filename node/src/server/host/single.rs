@@ -11,28 +11,27 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
+use license::hosting::Hosting;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub use self::group::Group;
 pub use self::isolated::Isolated;
-use self::links::PeerQueue;
+use self::links::Queue;
 use super::{
     HostError, Machine, Prepared, account_verifier, bind, client_threads, health_listener,
 };
-use crate::base::config::{Config, Extras};
+use crate::base::config::Config;
 use crate::base::telemetry::Metrics;
 use crate::net::listener::{Door, Incoming, TlsIncoming};
-use crate::peer::pool::Stream;
+use crate::server::node::Setup;
 
 /// The settings of a single server.
 #[derive(Debug)]
 pub struct Nodes {
     /// From [`SingleServer::load`](crate::base::config::SingleServer::load).
     pub configs: [Config; 3],
-    /// The additional settings, which are the same for all three nodes.
-    pub extras: Extras,
     /// Where to answer health checks and scrapes, if anywhere.
     pub health: Option<SocketAddr>,
     /// A signal from the server, which cancels the token once it accepts clients.
@@ -46,52 +45,66 @@ pub struct Nodes {
 ///
 /// # Errors
 /// A listener fails, or two nodes fail. The server keeps running after one node has failed.
-pub async fn run(
+pub fn run<'a>(
     nodes: Nodes,
     machine: Machine,
-    shutdown: impl Future<Output = ()>,
-) -> Result<(), HostError> {
-    let Nodes { configs, extras, health, listening, growing } = nodes;
-    let Config { listen, limits, engine, .. } = &configs[0];
-    let socket = bind("--listen", listen.client)?;
-    // One set of metrics, so that counters survive a change of leader.
-    let metrics = Arc::new(Metrics::new(engine.name()));
-    let health = health.map(|address| health_listener("--health", address, limits, &metrics));
-    let health = health.transpose()?;
-    let accounts = account_verifier(&configs[0], &extras, machine.clock.clone())?;
-    let _account_refresh = accounts.clone().map(super::keep_current);
+    shutdown: BoxFuture<'a, ()>,
+) -> BoxFuture<'a, Result<(), HostError>> {
+    Box::pin(async move {
+        let Nodes { configs, health, listening, growing } = nodes;
+        let Config { listen, limits, engine, .. } = &configs[0];
+        let socket = bind("--listen", listen.client)?;
+        // One set of metrics, so that counters survive a change of leader.
+        let metrics = Arc::new(Metrics::new(engine.name()));
+        let health = health.map(|address| health_listener("--health", address, limits, &metrics));
+        let health = health.transpose()?;
+        let accounts = account_verifier(&configs[0], machine.clock.clone())?;
+        let _account_refresh = accounts.clone().map(super::keep_current);
 
-    let mut group = Group::new(accounts);
-    let (mut client_listener, mut peer_listeners, mut reloading) = (None, Vec::new(), Vec::new());
-    for config in &configs {
-        match Prepared::new(config, &extras, &machine, &metrics).await {
-            Ok(node) => {
-                let to_peer = group.add(node.setup, node.world, node.seed);
-                let address = config.listen.peer;
-                peer_listeners.push(accept_peers(address, node.peer_listener, to_peer, &growing));
-                // The client listener presents the first node's certificate even after its removal.
-                client_listener.get_or_insert(node.client_listener);
-                reloading.push(node.reloading);
+        let mut group = Group::default();
+        let (mut client_listener, mut peer_listeners, mut reloading) =
+            (None, Vec::new(), Vec::new());
+        for config in &configs {
+            match Prepared::new(config, &machine, &metrics, accounts.clone()).await {
+                Ok(node) => {
+                    let to_peer = group.add(
+                        Setup { hosting: Hosting::Server, ..node.setup },
+                        node.world,
+                        node.seed,
+                    );
+                    let address = config.listen.peer;
+                    peer_listeners.push(accept_peers(
+                        address,
+                        node.peer_listener,
+                        to_peer,
+                        &growing,
+                    ));
+                    // The client listener presents the first node's certificate even after its removal.
+                    client_listener.get_or_insert(node.client_listener);
+                    reloading.push(node.reloading);
+                }
+                Err(error) => group.add_failed(config.id.0, error)?,
             }
-            Err(error) => group.add_failed(config.id.0, error)?,
         }
-    }
-    let threads = client_threads()?;
-    let clients = TlsIncoming::new(socket, client_listener.expect("at most one node has failed"))
-        .on(&threads)
-        .handshakes_per_second(extras.handshakes_per_second);
-    let once_listening = async {
-        listening.cancel();
-        join_all(peer_listeners).await;
-    };
-    group.serve(clients, health, once_listening, shutdown).await
+        let threads = client_threads()?;
+        let clients =
+            TlsIncoming::new(socket, client_listener.expect("at most one node has failed"))
+                .on(&threads)
+                .handshakes_per_second(configs[0].handshakes_per_second);
+        let once_listening = async {
+            listening.cancel();
+            join_all(peer_listeners).await;
+        };
+        let health = health.map(|health| Box::new(health) as Box<dyn Incoming>);
+        group.serve(Box::new(clients), health, Box::pin(once_listening), shutdown).await
+    })
 }
 
 /// Waits for `growing`, then passes connections from nodes on other hosts to the local `node`.
 async fn accept_peers(
     address: SocketAddr,
     peer_listener: Door,
-    node: PeerQueue,
+    node: Queue,
     growing: &CancellationToken,
 ) {
     growing.cancelled().await;
@@ -108,7 +121,7 @@ async fn accept_peers(
         tokio::select! {
             () = node.closed() => return,
             connection = incoming.accept() => {
-                drop(node.send(connection.map(|it| Box::new(it) as Box<dyn Stream>)).await);
+                drop(node.send(connection).await);
             }
         }
     }

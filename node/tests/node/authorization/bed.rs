@@ -5,22 +5,23 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use enrollment::Enrolled;
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use license::container::Container;
 use license::product::{ActId, NodeId, WallTime};
 use license::rand_core::UnwrapErr;
-use node::certificates::Certificates;
-use node::clock::Clock;
-use node::config::{Config, Limits};
-use node::enrollment::Enrolled;
-use node::entropy::Entropy;
-use node::identity::Peer;
-use node::incoming::{Connection, Incoming};
-use node::node::{Setup, World};
-use node::peers::{Dial, Dialing};
+use node::base::certificates::Certificates;
+use node::base::clock::Clock;
+use node::base::config::{Config, Limits};
+use node::base::entropy::Entropy;
+use node::base::telemetry::Metrics;
+use node::net::identity::Peer;
+use node::net::listener::{Connection, Incoming, Stream};
+use node::peer::pool::{Dial, Dialing};
 use node::raft::{Endpoints, seeded};
-use node::store::mem::Platter;
-use node::telemetry::Metrics;
+use node::server::node::{Listeners, Setup, World};
+use node::store::sim_disk::Platter;
 use pki::{Authority, ContainerSubject, Pem, UnixTime, Validity};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -39,7 +40,7 @@ pub(crate) const OPERATOR: &str = "trine://operator/ana";
 pub(crate) const STARTED: u64 = 1_800_000_000;
 
 /// A handle that delivers connections to one listener.
-pub(crate) type ConnectionSender = mpsc::Sender<Connection<DuplexStream>>;
+pub(crate) type ConnectionSender = mpsc::Sender<Connection>;
 
 /// The handles of one running node.
 #[derive(Clone)]
@@ -52,16 +53,16 @@ pub(crate) struct Doors {
 }
 
 /// A listener that accepts connections from a channel.
-struct ChannelListener(mpsc::Receiver<Connection<DuplexStream>>);
+struct ChannelListener(mpsc::Receiver<Connection>);
 
 impl Incoming for ChannelListener {
-    type Stream = DuplexStream;
-
-    async fn accept(&mut self) -> Connection<DuplexStream> {
-        match self.0.recv().await {
-            Some(connection) => connection,
-            None => std::future::pending().await,
-        }
+    fn accept(&mut self) -> BoxFuture<'_, Connection> {
+        Box::pin(async {
+            match self.0.recv().await {
+                Some(connection) => connection,
+                None => std::future::pending().await,
+            }
+        })
     }
 }
 
@@ -102,7 +103,7 @@ impl Dial for PeerNetwork {
         let caller = format!("trine://peer/node-{}", self.own);
         Box::pin(async move {
             let target = target.ok_or(io::ErrorKind::ConnectionRefused)?;
-            Ok(Box::new(knock(&target.peers, Some(&caller)).await?) as Box<dyn node::peers::Stream>)
+            Ok(Box::new(knock(&target.peers, Some(&caller)).await?) as Box<dyn Stream>)
         })
     }
 }
@@ -203,10 +204,12 @@ fn node(
     let setup = Setup {
         id: NodeId(id),
         members: (1..=3).map(member).collect(),
+        replaces: Vec::new(),
+        hosting: license::hosting::Hosting::Cluster,
         ca: authority.ca().clone(),
         vendor_roots: Vec::new(),
         limits,
-        snapshots: node::config::Snapshots::default(),
+        snapshots: node::base::config::Snapshots::default(),
         engine: "memory",
         data: None,
         proxies: Vec::new(),
@@ -221,17 +224,21 @@ fn node(
         container,
         enrolled: Arc::new(Chain(chain)),
         dial: Arc::new(PeerNetwork { own: id, all_nodes }),
-        clients: ChannelListener(clients),
-        peers: ChannelListener(peers),
-        health: ChannelListener(health),
+        client_dial: None,
+        accounts: None,
         metrics: metrics.clone(),
         certificates: Certificates::none(),
         onlooker: Box::new(drop),
     };
+    let listeners = Listeners {
+        clients: Box::new(ChannelListener(clients)),
+        peers: Box::new(ChannelListener(peers)),
+        health: Box::new(ChannelListener(health)),
+    };
     let stop = Arc::<Notify>::default();
     let stopped = stop.clone().notified_owned();
     tokio::spawn(seeded(id, async move {
-        let ended = node::node::run(setup, world, stopped).await;
+        let ended = node::server::node::run(setup, world, listeners, Box::pin(stopped)).await;
         assert!(ended.is_ok(), "node-{id} ended: {ended:?}");
     }));
     Doors { clients: to_clients, peers: to_peers, metrics, stop }

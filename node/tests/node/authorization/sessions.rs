@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node::config::Limits;
+use node::base::config::Limits;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::UnboundedReceiverStream;

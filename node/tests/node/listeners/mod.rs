@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use node::config::Limits;
-use node::serve::{Bounds, Closer};
+use node::base::config::Limits;
+use node::net::http::{Bounds, Closer};
 use pki::{Authority, CertificateDer, ClientAuth, ContainerSubject, Credentials, Pem};
 use rustls::ClientConfig;
 use rustls::pki_types::PrivateKeyDer;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use node::api::gate::Gate;
-use node::clock::{Clock, SystemClock};
-use node::config::{Config, Limits, Network};
-use node::identity::{Peer, application, token_digest};
-use node::incoming::{Door, Slots, TlsIncoming};
-use node::serve::{Bounds, Closer, closing, serve};
-use node::telemetry::{Listener, Metrics};
+use node::api::auth::Gate;
+use node::base::clock::{Clock, SystemClock};
+use node::base::config::{Config, Limits, Network};
+use node::base::telemetry::{Listener, Metrics};
+use node::net::http::{Bounds, Closer, closing, serve};
+use node::net::identity::{Peer, application, token_digest};
+use node::net::listener::{Door, Slots, TlsIncoming};
 use pki::{Authority, ClientAuth, Credentials, Issued, Pem, Shown, Trust, UnixTime, Validity};
 use ppp::v2::{Builder, Command, Protocol, Version};
 use rustls::ClientConfig;
@@ -178,7 +178,7 @@ impl TestServer {
         .guard(routes);
         let (closer, closing) = closing();
         let incoming = TlsIncoming::new(listener, door).handshakes_per_second(HANDSHAKES);
-        let serving = node::raft::spawn(serve(incoming, routes, bounds, closing));
+        let serving = node::raft::spawn(serve(Box::new(incoming), routes, bounds, closing));
         Self { address, authority, metrics, closer, serving }
     }
 

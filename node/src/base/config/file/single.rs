@@ -13,9 +13,7 @@ use super::{Reader, one_line};
 use crate::base::config::tables::{
     ContainerTable, LimitsTable, LogTable, PairTable, ProxyTable, StorageTable,
 };
-use crate::base::config::{
-    Config, ConfigError, Extras, FILE_BYTES_MAX, Listen, MemberConfig, Pair, Tls,
-};
+use crate::base::config::{Config, ConfigError, FILE_BYTES_MAX, Listen, MemberConfig, Pair, Tls};
 use crate::base::engine::EngineKind;
 use crate::base::raft_types::Endpoints;
 
@@ -66,11 +64,11 @@ impl SingleServer<'_> {
     /// The name of the optional settings file in the server's directory.
     pub const SETTINGS: &'static str = "settings.toml";
 
-    /// Reads the settings. Returns each node's configuration and the common [`Extras`].
+    /// Reads the settings. Returns each node's configuration.
     ///
     /// # Errors
     /// The settings are unreadable or invalid.
-    pub fn load(&self) -> Result<([Config; 3], Extras), ConfigError> {
+    pub fn load(&self) -> Result<[Config; 3], ConfigError> {
         let file = self.dir.join(Self::SETTINGS);
         let text = match input::read_text(&file, FILE_BYTES_MAX) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
@@ -84,12 +82,10 @@ impl SingleServer<'_> {
                 problem: one_line(&error, &text),
             })?;
         let reader = Reader { file: &file };
-        let extras = Extras {
-            allow_tls12: tls.allow_tls12,
-            public_certificate: reader.pair("tls.public", tls.public)?,
-            tpm: container.tpm,
-            ..reader.extras(limits.handshakes_per_second, trust.service_accounts)?
-        };
+        let public_certificate = reader.pair("tls.public", tls.public)?;
+        let handshakes_per_second = reader.handshake_rate(limits.handshakes_per_second)?;
+        let accounts = reader.optional_path("trust.service_accounts", trust.service_accounts)?;
+        let tpm = container.tpm;
         let (proxies, snapshots) = (reader.proxies(proxy)?, reader.snapshots(&storage)?);
         // Three instances of RocksDB would need several times the memory.
         let engine = match storage.engine {
@@ -128,8 +124,16 @@ impl SingleServer<'_> {
                 vendor_roots: Vec::new(),
                 limits,
                 log,
+                allow_tls12: tls.allow_tls12,
+                public_certificate: public_certificate.clone(),
+                service_accounts: accounts.clone(),
+                handshakes_per_second,
+                tpm,
+                replaces: Vec::new(),
+                backup_recipients: Vec::new(),
+                backup_plan: None,
             }
         };
-        Ok((std::array::from_fn(config), extras))
+        Ok(std::array::from_fn(config))
     }
 }

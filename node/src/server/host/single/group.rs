@@ -3,24 +3,22 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use license::hosting::Hosting;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
-use super::links::{PeerQueue, Queue, Queued, Router, queue};
+use super::links::{Queue, Queued, Router, queue};
 use crate::net::listener::Incoming;
-use crate::peer::pool::Stream;
 use crate::server::host::HostError;
 use crate::server::inspect::Window;
-use crate::server::node::{Additions, NodeError, Setup, World, run_with};
+use crate::server::node::{self, Listeners, NodeError, Setup, World};
 
 /// How long a new connection waits for an election to end.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -32,29 +30,18 @@ pub struct Group {
     members: Vec<Member>,
     router: Router,
     failures: Failures,
-    accounts: Option<Arc<service_accounts::Verifier>>,
-    /// Only a restore rehearsal sets this. It has no listener, so it may act as a cluster.
-    hosting: Option<Hosting>,
 }
 
 struct Member {
     setup: Setup,
-    world: World<(), (), ()>,
+    world: World,
     seed: u64,
-    peers: Queued<Box<dyn Stream>>,
+    peers: Queued,
 }
 
 impl Group {
-    pub(super) fn new(accounts: Option<Arc<service_accounts::Verifier>>) -> Self {
-        Self { accounts, ..Self::default() }
-    }
-
-    pub(super) fn hosted_as(hosting: Hosting) -> Self {
-        Self { hosting: Some(hosting), ..Self::default() }
-    }
-
     /// Adds a node, and returns the queue for its connections from other machines' nodes.
-    pub fn add(&mut self, setup: Setup, world: World<(), (), ()>, seed: u64) -> PeerQueue {
+    pub fn add(&mut self, setup: Setup, world: World, seed: u64) -> Queue {
         let (to_peer, peers) = queue(Handle::current());
         self.router.add(setup.id.0, to_peer.clone());
         self.members.push(Member { setup, world, seed, peers });
@@ -71,98 +58,100 @@ impl Group {
     ///
     /// # Errors
     /// A listener fails, or two nodes fail.
-    pub async fn serve(
+    pub fn serve<'a>(
         self,
-        mut clients: impl Incoming + 'static,
-        health: Option<impl Incoming>,
-        once_listening: impl Future<Output = ()>,
-        shutdown: impl Future<Output = ()>,
-    ) -> Result<(), HostError> {
-        let Self { members, router, mut failures, accounts, hosting } = self;
-        let running = Running::default();
-        let (mut to_clients, mut to_health) = (BTreeMap::new(), BTreeMap::new());
-        let mut stops = BTreeMap::new();
-        let mut node_results = FuturesUnordered::new();
-        for Member { setup, world, seed, peers } in members {
-            let id = setup.id.0;
-            let (to_client, clients) = queue(clients.runtime());
-            let (to_probe, health) = queue(Handle::current());
-            to_clients.insert(id, to_client);
-            to_health.insert(id, to_probe);
+        mut clients: Box<dyn Incoming>,
+        health: Option<Box<dyn Incoming>>,
+        once_listening: BoxFuture<'a, ()>,
+        mut shutdown: BoxFuture<'a, ()>,
+    ) -> BoxFuture<'a, Result<(), HostError>> {
+        Box::pin(async move {
+            let Self { members, router, mut failures } = self;
+            let running = Running::default();
+            let (mut to_clients, mut to_health) = (BTreeMap::new(), BTreeMap::new());
+            let mut stops = BTreeMap::new();
+            let mut node_results = FuturesUnordered::new();
+            for Member { setup, mut world, seed, peers } in members {
+                let id = setup.id.0;
+                let (to_client, clients) = queue(clients.runtime());
+                let (to_probe, health) = queue(Handle::current());
+                to_clients.insert(id, to_client);
+                to_health.insert(id, to_probe);
 
-            let mut world = world.listening(clients, peers, health);
-            world.dial = router.dial_from(id, world.dial);
-            let (on_start, on_stop, onlooker) = (running.clone(), running.clone(), world.onlooker);
-            running.lock().insert(id, None);
-            world.onlooker = Box::new(move |window| {
-                on_start.lock().insert(id, Some(window.clone()));
-                onlooker(window);
-            });
-            let additions = Additions {
-                accounts: accounts.clone(),
-                hosting: hosting.unwrap_or(Hosting::Server),
-                ..Default::default()
-            };
-            let stop = stops.entry(id).or_insert_with(CancellationToken::new).clone();
-            node_results.push(crate::raft::seeded(seed, async move {
-                let result =
-                    Box::pin(run_with(setup, world, additions, stop.cancelled_owned())).await;
-                on_stop.lock().remove(&id);
-                (id, result)
-            }));
-        }
-
-        let routers = TaskTracker::new();
-        let listeners = async {
-            while running.lock().values().any(Option::is_none) {
-                sleep(POLL_INTERVAL).await;
+                let listeners = Listeners {
+                    clients: Box::new(clients),
+                    peers: Box::new(peers),
+                    health: Box::new(health),
+                };
+                world.dial = router.dial_from(id, world.dial);
+                let (on_start, on_stop, onlooker) =
+                    (running.clone(), running.clone(), world.onlooker);
+                running.lock().insert(id, None);
+                world.onlooker = Box::new(move |window| {
+                    on_start.lock().insert(id, Some(window.clone()));
+                    onlooker(window);
+                });
+                let stop = stops.entry(id).or_insert_with(CancellationToken::new).clone();
+                node_results.push(crate::raft::seeded(seed, async move {
+                    let result =
+                        node::run(setup, world, listeners, Box::pin(stop.cancelled_owned())).await;
+                    on_stop.lock().remove(&id);
+                    (id, result)
+                }));
             }
-            clients.listen().map_err(NodeError::Listen)?;
-            let probes = async {
-                let Some(health) = health else { return std::future::pending().await };
-                running.route(health, &to_health).await
-            };
-            let (runtime, running) = (clients.runtime(), running.clone());
-            let routing = async move { running.route(clients, &to_clients).await };
-            let routing = routers.spawn_on(routing, &runtime);
-            let others = async { tokio::join!(once_listening, probes).1 };
-            tokio::select! {
-                Err(error) = AbortOnDropHandle::new(routing) => {
-                    Err::<Infallible, HostError>(NodeError::Part(error.to_string()).into())
+
+            let routers = TaskTracker::new();
+            let listeners = async {
+                while running.lock().values().any(Option::is_none) {
+                    sleep(POLL_INTERVAL).await;
                 }
-                never = others => match never {},
-            }
-        };
-        let (mut listeners, mut shutdown) = (Box::pin(listeners), pin!(shutdown));
-        let result = loop {
-            tokio::select! {
-                () = &mut shutdown => break Ok(()),
-                Err(error) = &mut listeners => break Err(error),
-                ended = node_results.next() => match ended {
-                    None => break failures.first(),
-                    Some((id, Ok(()) | Err(NodeError::Gone { .. }))) => {
-                        tracing::info!(node = id, "this node has left the single server");
+                clients.listen().map_err(NodeError::Listen)?;
+                let probes = async {
+                    let Some(health) = health else { return std::future::pending().await };
+                    running.route(health, &to_health).await
+                };
+                let (runtime, running) = (clients.runtime(), running.clone());
+                let routing = async move { running.route(clients, &to_clients).await };
+                let routing = routers.spawn_on(routing, &runtime);
+                let others = async { tokio::join!(once_listening, probes).1 };
+                tokio::select! {
+                    Err(error) = AbortOnDropHandle::new(routing) => {
+                        Err::<Infallible, HostError>(NodeError::Part(error.to_string()).into())
                     }
-                    Some((id, Err(error))) => {
-                        if let Err(error) = failures.tolerate(id, error.into()) {
-                            break Err(error);
+                    never = others => match never {},
+                }
+            };
+            let mut listeners = Box::pin(listeners);
+            let result = loop {
+                tokio::select! {
+                    () = &mut shutdown => break Ok(()),
+                    Err(error) = &mut listeners => break Err(error),
+                    ended = node_results.next() => match ended {
+                        None => break failures.first(),
+                        Some((id, Ok(()) | Err(NodeError::Gone { .. }))) => {
+                            tracing::info!(node = id, "this node has left the single server");
                         }
-                    }
-                },
+                        Some((id, Err(error))) => {
+                            if let Err(error) = failures.tolerate(id, error.into()) {
+                                break Err(error);
+                            }
+                        }
+                    },
+                }
+            };
+            drop(listeners);
+            // The caller may listen on the same port next.
+            routers.close();
+            routers.wait().await;
+            // The leader stops first, because its calls in flight need the others.
+            if let Some(leader) = running.leader() {
+                stops[&leader].cancel();
+                while node_results.next().await.is_some_and(|(id, _)| id != leader) {}
             }
-        };
-        drop(listeners);
-        // The caller may listen on the same port next.
-        routers.close();
-        routers.wait().await;
-        // The leader stops first, because its calls in flight need the others.
-        if let Some(leader) = running.leader() {
-            stops[&leader].cancel();
-            while node_results.next().await.is_some_and(|(id, _)| id != leader) {}
-        }
-        stops.values().for_each(CancellationToken::cancel);
-        while node_results.next().await.is_some() {}
-        result
+            stops.values().for_each(CancellationToken::cancel);
+            while node_results.next().await.is_some() {}
+            result
+        })
     }
 }
 
@@ -209,10 +198,10 @@ impl Running {
     }
 
     /// Hands each connection to the leader, or else to any node.
-    async fn route<I: Incoming>(
+    async fn route(
         &self,
-        mut incoming: I,
-        queues: &BTreeMap<u64, Queue<I::Stream>>,
+        mut incoming: Box<dyn Incoming>,
+        queues: &BTreeMap<u64, Queue>,
     ) -> Infallible {
         // Set while no leader is known, so that waiting connections share one deadline.
         let mut election_deadline = None;

@@ -1,5 +1,6 @@
 //! Three empty nodes with no listener, no way to dial out and no file, to rehearse a restore.
 
+use std::future::pending;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, OnceLock};
@@ -14,7 +15,7 @@ use tokio::io::DuplexStream;
 use tokio::runtime::Handle;
 
 use super::Group;
-use super::links::{BUFFER_BYTES, Queue, Queued, queue};
+use super::links::{BUFFER_BYTES, Queue, queue};
 use crate::base::certificates::Certificates;
 use crate::base::config::{Limits, Snapshots};
 use crate::base::entropy::EntropyRng;
@@ -46,7 +47,7 @@ const LIMITS: Limits = Limits {
 /// The handle to the rehearsal's nodes, which is the only way to reach them.
 #[derive(Clone)]
 pub struct Isolated {
-    clients: Queue<DuplexStream>,
+    clients: Queue,
     window: Arc<OnceLock<Window>>,
 }
 
@@ -69,7 +70,7 @@ impl Isolated {
         let ca = Authority::create("Trine rehearsal CA", validity).map_err(failed)?;
         let endpoints = Endpoints { peer: Self::ADDRESS.into(), client: Self::ADDRESS.into() };
         let members: Vec<_> = nodes.iter().map(|(id, _)| (*id, endpoints.clone())).collect();
-        let (mut group, window) = (Group::hosted_as(hosting), Arc::new(OnceLock::new()));
+        let (mut group, window) = (Group::default(), Arc::new(OnceLock::new()));
         for (id, container) in nodes {
             let container = container
                 .unwrap_or_else(|| Container::create(act, &mut EntropyRng(entropy.clone())));
@@ -82,6 +83,8 @@ impl Isolated {
             let setup = Setup {
                 id,
                 members: members.clone(),
+                replaces: Vec::new(),
+                hosting,
                 ca: ca.ca().clone(),
                 vendor_roots: Vec::new(),
                 limits: LIMITS,
@@ -99,9 +102,8 @@ impl Isolated {
                 container,
                 enrolled: Arc::new(Chain(chain)),
                 dial: Arc::new(RefusingDialer),
-                clients: (),
-                peers: (),
-                health: (),
+                client_dial: None,
+                accounts: None,
                 metrics: Arc::new(Metrics::new(ENGINE)),
                 certificates: Certificates::none(),
                 onlooker: Box::new(move |window| drop(first.set(window))),
@@ -111,8 +113,8 @@ impl Isolated {
             group.add(setup, world, u64::from_le_bytes(seed));
         }
         let (clients, incoming) = queue(Handle::current());
-        let health = None::<Queued<DuplexStream>>;
-        let running = Box::pin(group.serve(incoming, health, async {}, std::future::pending()));
+        let running =
+            group.serve(Box::new(incoming), None, Box::pin(pending()), Box::pin(pending()));
         Ok((Self { clients, window }, running))
     }
 

@@ -5,12 +5,13 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::net::identity::Peer;
-use crate::net::listener::{Connection, Incoming};
-use crate::peer::pool::{Dial, Dialing, Stream};
+use crate::net::listener::{Connection, Incoming, Stream};
+use crate::peer::pool::{Dial, Dialing};
 
 /// Connections that a node has yet to accept.
 const BACKLOG: usize = 64;
@@ -18,41 +19,38 @@ const BACKLOG: usize = 64;
 pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
 /// The sender of connections to one listener of one node.
-pub(super) type Queue<S> = mpsc::Sender<Connection<S>>;
-
-/// The queue of a peer listener, which takes both in-memory and TLS streams.
-pub(super) type PeerQueue = Queue<Box<dyn Stream>>;
+pub(super) type Queue = mpsc::Sender<Connection>;
 
 /// The listener behind a [`Queue`].
-pub(super) struct Queued<S>(mpsc::Receiver<Connection<S>>, Handle);
+pub(super) struct Queued(mpsc::Receiver<Connection>, Handle);
 
 /// Creates a queue and its listener, whose connections are served on `runtime`.
-pub(super) fn queue<S>(runtime: Handle) -> (Queue<S>, Queued<S>) {
+pub(super) fn queue(runtime: Handle) -> (Queue, Queued) {
     let (sender, receiver) = mpsc::channel(BACKLOG);
     (sender, Queued(receiver, runtime))
 }
 
-impl<S: Stream> Incoming for Queued<S> {
-    type Stream = S;
-
+impl Incoming for Queued {
     fn runtime(&self) -> Handle {
         self.1.clone()
     }
 
-    async fn accept(&mut self) -> Connection<S> {
-        match self.0.recv().await {
-            Some(connection) => connection,
-            None => std::future::pending().await,
-        }
+    fn accept(&mut self) -> BoxFuture<'_, Connection> {
+        Box::pin(async {
+            match self.0.recv().await {
+                Some(connection) => connection,
+                None => std::future::pending().await,
+            }
+        })
     }
 }
 
 /// The peer listeners of the nodes in this process.
 #[derive(Clone, Default)]
-pub(super) struct Router(Arc<RwLock<BTreeMap<u64, PeerQueue>>>);
+pub(super) struct Router(Arc<RwLock<BTreeMap<u64, Queue>>>);
 
 impl Router {
-    pub(super) fn add(&self, node: u64, listener: PeerQueue) {
+    pub(super) fn add(&self, node: u64, listener: Queue) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).insert(node, listener);
     }
 
@@ -77,7 +75,7 @@ impl Dial for Dialer {
         Box::pin(async move {
             let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
             let peer = Peer { address: Ipv4Addr::LOCALHOST.into(), identity, certificate: None };
-            let sent = listener.send(Connection::new(Box::new(theirs), peer)).await;
+            let sent = listener.send(Connection::new(theirs, peer)).await;
             sent.map_err(|_| io::ErrorKind::ConnectionRefused)?;
             Ok(Box::new(ours) as Box<dyn Stream>)
         })
