@@ -114,7 +114,6 @@ pub enum AuthorityError {
 
 /// Whether rcgen can write this name into a certificate. It reads some names that make it panic:
 /// those with an attribute type outside the arcs 0.0 to 2.39, or with `?` in a `PrintableString`.
-#[doc(hidden)]
 pub fn is_writable_name(name: &X509Name<'_>) -> bool {
     name.iter_attributes().all(|attribute| {
         let arcs: Vec<u64> = attribute.attr_type().iter().into_iter().flatten().collect();

@@ -11,6 +11,10 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 pub enum Role {
     /// Takes seats.
     Application,
+    /// Sees status, seats and reports. Takes no seats.
+    Viewer,
+    /// Takes backups, and no seats.
+    Backup,
     /// Runs the cluster.
     Operator,
     /// Is a node of the cluster.
@@ -18,11 +22,20 @@ pub enum Role {
 }
 
 impl Role {
-    const ALL: [Self; 3] = [Self::Application, Self::Operator, Self::Peer];
+    const ALL: [Self; 5] =
+        [Self::Application, Self::Viewer, Self::Backup, Self::Operator, Self::Peer];
 
-    fn as_str(self) -> &'static str {
+    /// Returns the role of this name, if it is one that only reads: `viewer` or `backup`.
+    pub fn parse_restricted(name: &str) -> Option<Self> {
+        [Self::Viewer, Self::Backup].into_iter().find(|role| role.as_str() == name)
+    }
+
+    /// Its name in URIs and file names.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Application => "application",
+            Self::Viewer => "viewer",
+            Self::Backup => "backup",
             Self::Operator => "operator",
             Self::Peer => "peer",
         }
@@ -35,34 +48,6 @@ impl fmt::Display for Role {
     }
 }
 
-/// A role that only reads, and takes no seats.
-///
-/// Release 0.1.0 fixed the variants of [`Role`], so such an identity reports the weakest of
-/// them, [`Role::Application`]. Older nodes refuse its URI.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum Restricted {
-    /// Sees status, seats and reports.
-    Viewer,
-    /// Takes backups.
-    Backup,
-}
-
-impl Restricted {
-    /// Its name in URIs, file names and subjects.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Backup => "backup",
-        }
-    }
-
-    /// The role of this name.
-    pub fn parse(name: &str) -> Option<Self> {
-        [Self::Viewer, Self::Backup].into_iter().find(|role| role.as_str() == name)
-    }
-}
-
 /// Who is at the other end: shown and parsed as `trine://ROLE/NAME`.
 ///
 /// A name is 1 to 120 of `A-Z a-z 0-9` and `-._~!$&'()*+,;=:@`: what a URI
@@ -71,7 +56,6 @@ impl Restricted {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     role: Role,
-    restriction: Option<Restricted>,
     name: String,
 }
 
@@ -133,42 +117,26 @@ impl Identity {
         if role == Role::Peer && node_number(name).is_none() {
             return Err(invalid("a peer's name is node-N, N counting from 1"));
         }
-        Ok(Self { role, restriction: None, name: name.to_owned() })
-    }
-
-    /// An identity of a restricted role.
-    pub fn restricted(role: Restricted, name: &str) -> Result<Self, InvalidIdentity> {
-        Ok(Self { restriction: Some(role), ..Self::new(Role::Application, name)? })
-    }
-
-    /// Its restricted role, which takes the place of [`role`](Self::role).
-    pub fn restriction(&self) -> Option<Restricted> {
-        self.restriction
+        Ok(Self { role, name: name.to_owned() })
     }
 
     /// The name of its files without the extension: `ROLE-NAME` or `node-N`.
-    #[doc(hidden)]
     pub fn file_stem(&self) -> String {
         match self.role {
             Role::Peer => self.name.clone(),
-            _ => format!("{}-{}", self.role_name(), trine_os::fs::escape_name(&self.name)),
+            _ => format!("{}-{}", self.role, trine_os::fs::escape_name(&self.name)),
         }
     }
 
     /// Its name in the ledger: `app:NAME`, `op:NAME`, `viewer:NAME`, `backup:NAME` or `node-N`.
-    #[doc(hidden)]
     pub fn subject(&self) -> String {
-        let prefix = match (self.restriction, self.role) {
-            (Some(role), _) => role.as_str(),
-            (None, Role::Application) => "app",
-            (None, Role::Operator) => "op",
-            (None, Role::Peer) => return self.name.clone(),
+        let prefix = match self.role {
+            Role::Application => "app",
+            Role::Operator => "op",
+            Role::Viewer | Role::Backup => self.role.as_str(),
+            Role::Peer => return self.name.clone(),
         };
         format!("{prefix}:{}", self.name)
-    }
-
-    fn role_name(&self) -> &'static str {
-        self.restriction.map_or(self.role.as_str(), Restricted::as_str)
     }
 
     /// The identity of node `id`, which is at least 1.
@@ -201,7 +169,7 @@ fn node_number(name: &str) -> Option<u64> {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}/{}", self.role_name(), self.name)
+        write!(f, "{SCHEME}{}/{}", self.role, self.name)
     }
 }
 
@@ -218,9 +186,6 @@ impl FromStr for Identity {
             .filter(|it| input::escape_name(it) == *it)
             .and_then(|path| path.split_once('/'))
             .ok_or_else(wrong)?;
-        if let Some(role) = Restricted::parse(role) {
-            return Self::restricted(role, name);
-        }
         let role = Role::ALL.into_iter().find(|r| r.as_str() == role).ok_or_else(wrong)?;
         Self::new(role, name)
     }
@@ -262,6 +227,29 @@ mod tests {
         }
         assert_eq!(Identity::node(3).expect("3").node_id(), Some(3));
         assert_eq!(Identity::new(Role::Operator, "node-3").expect("name").node_id(), None);
+    }
+
+    #[test]
+    fn each_role_has_its_own_uri_subject_and_file_name() {
+        for (role, path, subject, stem) in [
+            (Role::Application, "application/node-1", "app:node-1", "application-node-1"),
+            (Role::Viewer, "viewer/node-1", "viewer:node-1", "viewer-node-1"),
+            (Role::Backup, "backup/node-1", "backup:node-1", "backup-node-1"),
+            (Role::Operator, "operator/node-1", "op:node-1", "operator-node-1"),
+            (Role::Peer, "peer/node-1", "node-1", "node-1"),
+        ] {
+            let identity: Identity = format!("trine://{path}").parse().expect(path);
+            assert_eq!(identity.role(), role);
+            assert_eq!(identity.subject(), subject);
+            assert_eq!(identity.file_stem(), stem);
+        }
+    }
+
+    /// A token's name selects its role through this function, and no token may be an operator's.
+    #[test]
+    fn only_viewer_and_backup_parse_as_restricted_roles() {
+        let parsed = Role::ALL.map(|role| Role::parse_restricted(role.as_str()));
+        assert_eq!(parsed, [None, Some(Role::Viewer), Some(Role::Backup), None, None]);
     }
 
     #[test]

@@ -17,7 +17,6 @@ mod container;
 mod credentials;
 mod enroller;
 mod identity;
-#[doc(hidden)]
 pub mod joining;
 mod pem;
 mod profile;
@@ -28,18 +27,15 @@ mod summary;
 mod tls;
 mod trust;
 
-#[doc(hidden)]
-pub use authority::is_writable_name;
-pub use authority::{Authority, AuthorityError, Issued, Validity};
+pub use authority::{Authority, AuthorityError, Issued, Validity, is_writable_name};
 pub use container::{
     ContainerRefusal, ContainerSubject, container_chain, container_of, verify_container,
 };
 pub use credentials::{Ca, CredentialError, Credentials, expires};
 pub use enroller::{Enroller, enroller_of};
-pub use identity::{Identity, IdentityError, InvalidIdentity, Restricted, Role, identity_of};
+pub use identity::{Identity, IdentityError, InvalidIdentity, Role, identity_of};
 pub use pem::{Pem, PemError};
 pub use profile::{Profile, SigningRequest};
-#[doc(hidden)]
 pub use public::{public_certificate, with_public_certificate};
 pub use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 pub use shown::Shown;

@@ -34,7 +34,6 @@ pub(crate) fn original(certificate: &X509Certificate<'_>) -> Option<(Fingerprint
 
 impl Summary {
     /// Reads a certificate with its intermediates, and verifies it as a TLS client's at `now`.
-    #[doc(hidden)]
     pub fn verified(chain: Pem<'_>, cas: &[Ca], now: UnixTime) -> Result<Self, CredentialError> {
         let mut all = pem::certificates(chain)?;
         all.sort_by_cached_key(is_authority);
@@ -47,33 +46,28 @@ impl Summary {
     }
 
     /// The certificate alone, as PEM.
-    #[doc(hidden)]
     pub fn to_pem(&self) -> String {
         pem::encode(std::slice::from_ref(&self.der))
     }
 
     /// Whether [`Authority::renew`] made it.
-    #[doc(hidden)]
     pub fn is_renewal(&self) -> bool {
         x509(&self.der).as_ref().and_then(original).is_some()
     }
 
     /// How long it was first issued for.
-    #[doc(hidden)]
     pub fn lifetime(&self) -> Duration {
         let own = self.expires.as_secs().saturating_sub(self.from.as_secs());
         Duration::from_secs(x509(&self.der).as_ref().and_then(original).map_or(own, |it| it.1))
     }
 
     /// Whether it is valid at `now` and has less than a third of its lifetime left.
-    #[doc(hidden)]
     pub fn is_due(&self, now: UnixTime) -> bool {
         let left = self.expires.as_secs().checked_sub(now.as_secs());
         self.from <= now && left.is_some_and(|left| left < self.lifetime().as_secs() / 3)
     }
 
     /// The PEM text of `file` with `new` in place of this certificate.
-    #[doc(hidden)]
     pub fn replaced_in(&self, file: &[u8], new: &Self) -> String {
         let replace = |part: &str| {
             let (before, block) = part.split_at(part.find("-----BEGIN CERTIFICATE-----")?);
@@ -90,7 +84,6 @@ impl Authority {
     /// Certifies the key and names of `old` for its lifetime from `now`, at most until this CA
     /// expires. `None` if it has no identity, is not this CA's, is not valid now or would not
     /// end later.
-    #[doc(hidden)]
     pub fn renew(&self, old: &Summary, now: UnixTime) -> Result<Option<Summary>, AuthorityError> {
         let lifetime = old.lifetime().as_secs();
         let end = Duration::from_secs(now.as_secs().saturating_add(lifetime));
@@ -123,7 +116,6 @@ impl Authority {
 impl Credentials {
     /// These credentials with `renewal` as their certificate. `None` unless it renews this very
     /// certificate: the same key, identity, names and CA, and a later end.
-    #[doc(hidden)]
     pub fn renewed(&self, renewal: &Summary) -> Option<Self> {
         let own = Summary::of(self.chain.own()).ok()?;
         let key = |of: &Summary| Some(x509(&of.der)?.public_key().raw.to_vec());
@@ -139,7 +131,6 @@ impl Credentials {
     }
 
     /// [`chain`](Self::chain) as PEM.
-    #[doc(hidden)]
     pub fn chain_pem(&self) -> String {
         pem::encode(self.chain())
     }

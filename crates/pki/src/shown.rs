@@ -65,7 +65,6 @@ impl Shown {
     }
 
     /// Presents the certificate of `other` from the next handshake on. Returns whether it differs.
-    #[doc(hidden)]
     pub fn replace_with(&self, other: &Self) -> bool {
         let new = other.pair();
         let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);

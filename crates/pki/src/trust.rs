@@ -152,7 +152,6 @@ impl Trust {
     }
 
     /// Refuses the certificates of exactly these subjects that were issued before the time.
-    #[doc(hidden)]
     pub fn refuse_names(&self, names: BTreeMap<String, UnixTime>) {
         if *self.current().revoked_names != names {
             self.change(|believed| believed.revoked_names = Arc::new(names));
@@ -160,7 +159,6 @@ impl Trust {
     }
 
     /// Whether a certificate of this subject, valid `from` then, is refused by its name.
-    #[doc(hidden)]
     pub fn is_name_revoked(&self, subject: &str, from: UnixTime) -> bool {
         let issued = from.as_secs().saturating_add(crate::Validity::SLACK.as_secs());
         self.current().revoked_names.get(subject).is_some_and(|before| issued < before.as_secs())
@@ -200,7 +198,6 @@ impl Trust {
 
     /// The certificate for which a handshake has just failed with `error`, if it is a trusted
     /// CA's and has expired. TLS itself reports only the date.
-    #[doc(hidden)]
     pub fn take_expired(&self, error: &Error) -> Option<Summary> {
         let Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) = error
         else {
