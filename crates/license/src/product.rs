@@ -5,6 +5,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -265,20 +267,14 @@ impl WallTime {
 /// Formats the time as in `2023-11-14 22:13:20 UTC`.
 impl fmt::Display for WallTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const DAYS_PER_ERA: i64 = 146_097;
-        let seconds = self.0.div_euclid(1_000);
-        let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-        // Years are counted from March, so that the leap day is the last of its year.
-        let since_march_0 = days + 719_468;
-        let (era, day) =
-            (since_march_0.div_euclid(DAYS_PER_ERA), since_march_0.rem_euclid(DAYS_PER_ERA));
-        let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let day = day - (153 * month + 2) / 5 + 1;
-        let (month, carry) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-        let year = era * 400 + year + carry;
-        let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
+        // jiff ends with the year 9999, and a signed license can hold any number. The calendar
+        // repeats every 400 years, so jiff converts only the position in that cycle.
+        const CYCLE_MILLIS: i64 = 146_097 * 86_400_000;
+        let in_cycle = Timestamp::from_millisecond(self.0.rem_euclid(CYCLE_MILLIS));
+        let time = Offset::UTC.to_datetime(in_cycle.map_err(|_| fmt::Error)?);
+        let year = i64::from(time.year()) + 400 * self.0.div_euclid(CYCLE_MILLIS);
+        let (month, day) = (time.month(), time.day());
+        let (hour, minute, second) = (time.hour(), time.minute(), time.second());
         write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
     }
 }
@@ -348,6 +344,10 @@ mod tests {
         assert_eq!(read(1_700_000_000), "2023-11-14 22:13:20 UTC");
         assert_eq!(read(951_827_696), "2000-02-29 12:34:56 UTC");
         assert_eq!(read(-1), "1969-12-31 23:59:59 UTC");
+        assert_eq!(read(253_402_300_799), "9999-12-31 23:59:59 UTC");
+        assert_eq!(read(253_402_300_800), "10000-01-01 00:00:00 UTC");
+        assert_eq!(WallTime(i64::MAX).to_string(), "292278994-08-17 07:12:55 UTC");
+        assert_eq!(WallTime(i64::MIN).to_string(), "-292275055-05-16 16:47:04 UTC");
     }
 
     #[test]
