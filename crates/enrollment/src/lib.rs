@@ -74,19 +74,8 @@ fn way_out(why: &ContainerRefusal) -> &'static str {
     }
 }
 
-/// Checks one container's chain against the CAs that count. Gives its CA.
-///
-/// # Errors
-/// [`NotVouched`], with the way out.
-pub fn check(
-    request: &ContainerRequest,
-    counts: impl FnOnce(&[u8; 32]) -> bool,
-    now: WallTime,
-) -> Result<Ca, NotVouched> {
-    verify(request.node(), request.identity(), request.chain(), counts, now)
-}
-
-/// Like [`check`], for a chain that may continue above the cluster CA, to a company's root.
+/// Checks one container's chain against the CAs that count, and returns its CA. The chain may
+/// continue above the cluster CA, to a company's root.
 ///
 /// # Errors
 /// [`NotVouched`], with the remedy.
@@ -98,16 +87,7 @@ pub fn check_chain(
     now: WallTime,
 ) -> Result<Ca, NotVouched> {
     let ca = chain.iter().rposition(|der| counts(&Ca::of_der(der.clone()).digest()));
-    verify(node, container, ca.map_or(chain, |ca| &chain[..=ca]), counts, now)
-}
-
-fn verify(
-    node: NodeId,
-    container: &ContainerIdentity,
-    chain: &[Vec<u8>],
-    counts: impl FnOnce(&[u8; 32]) -> bool,
-    now: WallTime,
-) -> Result<Ca, NotVouched> {
+    let chain = ca.map_or(chain, |ca| &chain[..=ca]);
     let (serial, key) = (container.serial().to_string(), container.key().to_spki_der());
     let subject = ContainerSubject { node: node.0, serial: &serial, key: &key };
     pki::verify_container(chain, &subject, counts, unix(now))

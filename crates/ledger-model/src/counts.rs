@@ -62,7 +62,7 @@ impl Model {
     /// Renews a lease. A borrowed lease is extended to `period` milliseconds from now, but not
     /// past the end of its licenses.
     pub fn extend_borrow(&mut self, id: Id, subject: Subject, token: u64, period: u64) -> Said {
-        let renewed = self.renew(id, subject, token);
+        let renewed = self.renew(id, subject, token, 0);
         let (Said::Renewed(_), Some(known)) = (&renewed, self.get(id).cloned()) else {
             return renewed;
         };

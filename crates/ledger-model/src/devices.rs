@@ -44,7 +44,6 @@ impl Stock {
     }
 }
 
-#[doc(hidden)]
 impl Model {
     /// Returns the number of devices that are counted or held by stations, over all products.
     pub fn devices_spent(&self) -> u64 {

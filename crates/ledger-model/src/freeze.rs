@@ -34,7 +34,6 @@ pub(super) struct Freeze {
     last_token: u64,
 }
 
-#[doc(hidden)]
 impl Model {
     /// Returns the default length of the freeze in milliseconds, which is enough for every product.
     pub fn default_freeze(&self) -> u64 {

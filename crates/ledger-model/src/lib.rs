@@ -27,15 +27,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use counts::Parts;
 use date::Date;
+pub use devices::DeviceOrder;
+pub use freeze::Rank;
+pub use policy::{Effect, Per, Rule};
+pub use requests::{Item, Options};
+pub use terms::{Station, Terms};
 pub use types::{Ask, Edition, Extras, Id, Mode, Node, Said, Sold, Stands, Subject};
-#[doc(hidden)]
-pub use {
-    devices::DeviceOrder,
-    freeze::Rank,
-    policy::{Effect, Per, Rule},
-    requests::{Item, Options},
-    terms::{Station, Terms},
-};
 
 /// How far ahead a `not_after` may be, in milliseconds.
 const NOT_AFTER_MAX_MS: u64 = 60_000;
@@ -277,13 +274,8 @@ impl Model {
     }
 
     /// Renews a lease, which extends its deadline to one TTL from now. A borrow is not extended.
-    pub fn renew(&mut self, id: Id, subject: Subject, token: u64) -> Said {
-        self.renew_idle(id, subject, token, 0)
-    }
-
-    /// Renews a lease whose holder has been idle for `idle` milliseconds.
-    #[doc(hidden)]
-    pub fn renew_idle(&mut self, id: Id, subject: Subject, token: u64, idle: u64) -> Said {
+    /// The holder has been idle for `idle` milliseconds.
+    pub fn renew(&mut self, id: Id, subject: Subject, token: u64, idle: u64) -> Said {
         let Some(known) = self.get(id).cloned() else { return Said::Refused("no_such_lease") };
         let mut seat = match &known.state {
             RequestState::Live(seat) | RequestState::Ended(seat, ..) if seat.token == token => {

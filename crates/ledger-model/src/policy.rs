@@ -36,12 +36,8 @@ pub enum Effect {
     DenyBorrow,
     MaximumBorrow(u64),
     Unborrowable(u64),
-    Idle {
-        timeout: u64,
-        if_waiting: bool,
-    },
+    Idle { timeout: u64, if_waiting: bool },
     MaximumTtl(u64),
-    #[doc(hidden)]
     MinimumTtl(u64),
 }
 
@@ -91,7 +87,6 @@ impl Model {
     }
 
     /// Replaces the site policy.
-    #[doc(hidden)]
     pub fn apply_policy(&mut self, rules: Vec<Rule>) {
         self.rules = rules;
         self.reviewed.clear();
@@ -201,15 +196,13 @@ impl Model {
     }
 
     /// Opens a maintenance window of `length` milliseconds. A length of 0 ends it.
-    #[doc(hidden)]
     pub fn set_maintenance(&mut self, length: u64) {
         self.maintenance = self.clock + length;
     }
 
     /// Renews a lease, and extends it to outlast the maintenance window or to the minimum TTL.
-    #[doc(hidden)]
     pub fn renew_longer(&mut self, id: Id, subject: Subject, token: u64, idle: u64) -> Said {
-        let renewed = self.renew_idle(id, subject, token, idle);
+        let renewed = self.renew(id, subject, token, idle);
         let Some(Request { ask: Some(ask), state: RequestState::Live(seat), extras, .. }) =
             self.get(id).cloned()
         else {

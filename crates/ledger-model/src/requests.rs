@@ -57,19 +57,8 @@ pub struct Item {
 }
 
 impl Model {
-    /// Requests one seat. The request is granted, queued or refused.
-    pub fn acquire(&mut self, ask: &Ask) -> Said {
-        self.acquire_with(ask, Extras::default())
-    }
-
-    /// Like [`Self::acquire`], with a seat count or a borrowing period.
-    pub fn acquire_with(&mut self, ask: &Ask, extras: Extras) -> Said {
-        self.acquire_as(ask, extras, Options::default())
-    }
-
-    /// Like [`Self::acquire`], with all options.
-    #[doc(hidden)]
-    pub fn acquire_as(&mut self, ask: &Ask, extras: Extras, options: Options) -> Said {
+    /// Requests seats. The request is granted, queued or refused.
+    pub fn acquire(&mut self, ask: &Ask, extras: Extras, options: Options) -> Said {
         let Options { lock, more, alternatives, .. } = options.clone();
         let sent =
             Some((ask.clone(), extras, Options { lock, more, alternatives, ..Options::default() }));
@@ -256,7 +245,6 @@ impl Model {
 
     /// Releases a lease or, without a token, cancels a request. `shown` is the digest of the
     /// caller's release key.
-    #[doc(hidden)]
     pub fn unlock(
         &mut self,
         id: Id,

@@ -29,7 +29,6 @@ struct Member {
 impl Model {
     /// Applies an operator's request to raise the level. It has no effect unless every member has
     /// a recent heartbeat.
-    #[doc(hidden)]
     pub fn request_level(&mut self, level: u16) {
         if self.members.iter().all(|node| self.has_recent_heartbeat(*node)) {
             self.raise_level(level);
@@ -38,7 +37,6 @@ impl Model {
 
     /// Raises the feature level unconditionally. From level 3, every term signature and every
     /// change of a node or a share causes a review.
-    #[doc(hidden)]
     pub fn raise_level(&mut self, level: u16) {
         let reaches_6 = self.level < 6 && level >= 6;
         self.level = self.level.max(level);

@@ -70,7 +70,6 @@ pub(super) struct Used {
     changes: BTreeMap<Subject, Vec<u64>>,
 }
 
-#[doc(hidden)]
 impl Model {
     /// Sets the further terms of a license revision.
     pub fn set_terms(&mut self, edition: &Edition, terms: Terms) {
@@ -386,7 +385,13 @@ mod tests {
             not_after: 0,
             wait_until: None,
         };
-        assert!(matches!(model.acquire(&ask(1)), Said::Granted { .. }));
-        assert_eq!(model.acquire(&ask(2)), Said::Refused("no_seat_free"));
+        assert!(matches!(
+            model.acquire(&ask(1), Default::default(), Default::default()),
+            Said::Granted { .. }
+        ));
+        assert_eq!(
+            model.acquire(&ask(2), Default::default(), Default::default()),
+            Said::Refused("no_seat_free")
+        );
     }
 }

@@ -39,14 +39,8 @@ impl Model {
     }
 
     /// Consumes units, at most once for each id. `asked` is the subject, the product and the number
-    /// of units.
-    pub fn consume(&mut self, id: Id, asked: (Subject, &'static str, u64), not_after: u64) -> Said {
-        self.consume_pinned(id, asked, not_after, None)
-    }
-
-    /// Like [`Self::consume`]. With `pinned`, only licenses under those vendor roots count.
-    #[doc(hidden)]
-    pub fn consume_pinned(
+    /// of units. With `pinned`, only licenses under those vendor roots count.
+    pub fn consume(
         &mut self,
         id: Id,
         asked: (Subject, &'static str, u64),

@@ -1,7 +1,8 @@
 //! The commands that the ledger applies, and its replies.
 //!
 //! These types are the log format. An existing command never changes its behavior, so a changed
-//! rule needs a new command (S22). New commands go in `later.rs`.
+//! rule needs a new command (S22). A variant is stored by its position, so new commands go at the
+//! end of [`Command`].
 
 mod account;
 mod devices;
@@ -15,11 +16,9 @@ mod trust;
 
 use std::fmt;
 
-#[doc(hidden)]
 pub use account::{AccountChange, AccountCommand, AccountToken, LicenseUse};
 pub use devices::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal};
 pub use firm::{FirmRefusal, RecordPortal, RemoveLicense, RotateRoot};
-#[doc(hidden)]
 pub use later::LaterCommand;
 use license::build::Level;
 use license::container::{NodeTerm, SignedHeartbeat};
@@ -37,13 +36,10 @@ pub use replace::{
     RepairShare, ReplacementRefusal,
 };
 use serde::{Deserialize, Serialize};
-#[doc(hidden)]
-pub use terms::ConsumePinned;
-pub use terms::{Consume, NamedUser, RuleRefusal, StartEmergency};
+pub use terms::{Consume, ConsumePinned, NamedUser, RuleRefusal, StartEmergency};
 pub use trust::{Anchor, AnchorId, Anchors, Distrust, Trust, TrustRefusal};
 
 pub use self::restore::{Blob, Restore, RestoreFinish, RestorePart, RestorePlan, RestoreRefusal};
-#[doc(hidden)]
 pub use crate::auth::joining::{AccessChange, JoinCode, JoinRefusal, Machine};
 pub use crate::bound::Bound;
 use crate::name::{HolderName, Subject};
@@ -187,29 +183,22 @@ pub enum Command {
     /// A renewal by a holder that is idle.
     RenewIdle(RenewIdle),
     /// Changes an account.
-    #[doc(hidden)]
     Account(Box<AccountCommand>),
     /// Records a firm's portal: the vendor's web service that issues and updates its licenses.
-    #[doc(hidden)]
     RecordPortal(Box<RecordPortal>),
     /// Opens or ends a maintenance window.
-    #[doc(hidden)]
     SetMaintenance(SetMaintenance),
     /// A renewal whose holder accepts a lease beyond its TTL.
-    #[doc(hidden)]
     RenewLonger(RenewIdle),
-    /// Changes access control. It also wraps newer commands, because this released enum cannot gain
-    /// variants.
-    #[doc(hidden)]
+    /// Changes access control. Logs also store some other commands of levels 5 and 6 in this
+    /// variant.
     Access(Box<AccessChange>),
     /// Consumes units and charges them to a project.
-    #[doc(hidden)]
     ConsumeFor(Consume, crate::name::Name),
 }
 
 impl Command {
     /// Returns the request for units, if the command is one in any of its encodings.
-    #[doc(hidden)]
     pub fn consumption(&self) -> Option<&Consume> {
         match self {
             Self::Consume(body) | Self::ConsumeFor(body, _) => Some(body),

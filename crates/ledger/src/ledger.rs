@@ -248,7 +248,7 @@ impl Ledger {
         answer.unwrap_or_else(Outcome::Refused)
     }
 
-    /// Runs a command from level 6 on.
+    /// Runs a command of level 6.
     pub(crate) fn run_later(
         &mut self,
         command: &LaterCommand,
@@ -336,7 +336,7 @@ impl Ledger {
     fn check_counts(&self) -> Result<(), &'static str> {
         let counters = &self.state.scalars.counters;
         let ended = [counters.released, counters.expired, counters.revoked].into_iter();
-        // The sum wraps as it does in released builds, which must accept the same backups.
+        // The sum wraps, because a restore in a stored log must replay with the same outcome.
         if counters.granted != ended.fold(self.index.seats.len() as u64, u64::wrapping_add) {
             return Err("S2: seats are not conserved");
         }

@@ -5,10 +5,10 @@
 //! behavior stays off until every node supports it and an operator raises the level, so different
 //! builds in one cluster apply the log identically.
 //!
-//! To add or change a rule, append a variant in `command/later.rs` and give it the next level
-//! there. Then raise [`HIGHEST`] and describe the change in [`CHANGES`]. Below its level, the rule
-//! must have no visible effect: no new command, refusal, event or behavior, and no change to the
-//! state, snapshot or hash.
+//! To add or change a rule, append a variant to [`Command`] and give it the next level in
+//! [`Command::level`]. Then raise [`HIGHEST`] and describe the change in [`CHANGES`]. Below its
+//! level, the rule must have no visible effect: no new command, refusal, event or behavior, and no
+//! change to the state, snapshot or hash.
 
 use std::cmp::Ordering;
 
@@ -59,7 +59,7 @@ impl Command {
         // No wildcard arm, so that a new command does not compile without a level.
         match self {
             Self::AcquireWith(body) if body.level() >= Level::SIX => body.level(),
-            // Released builds accept an account's options of levels 4 and 5 from level 3, so this
+            // Stored logs can hold an account's options of levels 4 and 5 from level 3, so this
             // cannot change. Nodes drop those options below their levels.
             _ if self.names_account() => Level::THREE,
             Self::Genesis(_)

@@ -55,7 +55,3 @@ pub use crate::event::{Applied, Event};
 pub use crate::ledger::{Ledger, Still};
 pub use crate::state::codec;
 pub use crate::state::codec::CodecError;
-
-// Public paths that release 0.1.0 exported.
-#[doc(hidden)]
-pub use self::{cluster::backup, cluster::membership as charter, seats::counters};

@@ -106,7 +106,6 @@ pub const CONSUMPTIONS_MAX: u64 = 1_000_000;
 /// Additional ids that a burst may store while its sender's own are too recent to drop (level 6).
 pub(crate) const CONSUMPTIONS_RESERVE: u64 = 250_000;
 /// Vendor roots in a request for units.
-#[doc(hidden)]
 pub const PINNED_ROOTS_MAX: usize = 64;
 /// How long the id of a unit consumption is remembered, in milliseconds.
 pub const CONSUMPTION_MEMORY_MILLIS: u64 = 24 * 60 * 60 * 1_000;
@@ -208,23 +207,18 @@ pub const ALTERNATIVES_MAX: usize = 7;
 pub const IDLE_MILLIS: u64 = 5 * 60 * 1_000;
 
 /// Bearer tokens of all accounts.
-#[doc(hidden)]
 pub const ALL_ACCOUNT_TOKENS_MAX: u64 = 1_000_000;
 /// Bearer tokens of one account.
-#[doc(hidden)]
 pub const ACCOUNT_TOKENS_MAX: usize = 50_000;
 /// Tokens in one command.
-#[doc(hidden)]
 pub const ACCOUNT_TOKENS_AT_ONCE: usize = 1_024;
 /// Installed licenses of one account.
-#[doc(hidden)]
 pub const ACCOUNT_LICENSES_MAX: usize = 1_000;
 /// Requests waiting for one product in an account. A release may have to visit them all, and
 /// other accounts wait for that.
 pub(crate) const ACCOUNT_QUEUE_MAX: u32 = 1_000;
 /// The longest TTL in an account, in milliseconds. It bounds how long a removed device
 /// keeps its seat.
-#[doc(hidden)]
 pub const ACCOUNT_TTL_MILLIS: u64 = 5 * 60 * 1_000;
 /// Distinct denials a minute that an account can always record, regardless of other accounts.
 pub(crate) const ACCOUNT_DENIALS_MIN: u64 = 16;
@@ -235,11 +229,9 @@ pub(crate) const ACCOUNT_BORROWING_DEVICES_MAX: usize = 3;
 
 /// The longest maintenance window, in milliseconds. With its margin, it stays within the five
 /// hours by which clients let a proof exceed their TTL.
-#[doc(hidden)]
 pub const MAINTENANCE_MILLIS_MAX: u64 = 4 * 60 * 60 * 1_000;
 
 /// The highest minimum TTL, in milliseconds.
-#[doc(hidden)]
 pub const MINIMUM_TTL_MILLIS_MAX: u64 = 60 * 60 * 1_000;
 
 pub(crate) const JOIN_CODES_MAX: u64 = 10_000;

@@ -275,7 +275,6 @@ impl Ledger {
     }
 }
 
-#[doc(hidden)]
 impl Ledger {
     /// Returns the current name of the machine with this label.
     pub fn machine_name<'a>(&'a self, account: Option<&str>, label: &'a Name) -> &'a Name {

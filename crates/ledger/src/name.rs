@@ -41,7 +41,6 @@ impl Subject {
 }
 
 /// The subjects of an account are `acct:ACCOUNT/USER/DEVICE` and `acct:ACCOUNT/DEVICE`.
-#[doc(hidden)]
 impl Subject {
     /// Builds the subject of a device in an account. `user` fixes the user of all its requests.
     pub fn in_account(
@@ -57,7 +56,6 @@ impl Subject {
     }
 
     /// Returns whether this is a caller without a credential.
-    #[doc(hidden)]
     pub fn is_anonymous(&self) -> bool {
         let id = self.as_str().strip_prefix("app:anonymous/");
         id.is_some_and(|id| id.len() == 24 && id.bytes().all(|it| it.is_ascii_hexdigit()))
@@ -181,7 +179,6 @@ impl Name {
     }
 
     /// Returns `false` for a blank name, and for a list such as `kira, lars`.
-    #[doc(hidden)]
     pub fn is_one_user(&self) -> bool {
         !self.0.trim().is_empty() && !self.0.contains([',', ';'])
     }

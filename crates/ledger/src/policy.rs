@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::compiled::{Compiled, Decision, Maximum, Reservation, RuleId};
 pub use self::conditions::{Conditions, Context};
-#[doc(hidden)]
 pub use self::licenses::RuleLicenses;
 pub use self::matcher::Subnet;
 pub(crate) use self::matcher::fold;
@@ -41,7 +40,6 @@ pub const PATTERNS_MAX: usize = 1_000;
 /// The maximum number of pairs of a product and a group, version or excepted product, in all rules.
 pub const PAIRS_MAX: usize = 100_000;
 /// The maximum number of entries in `user_domains`.
-#[doc(hidden)]
 pub const DOMAINS_MAX: usize = 256;
 /// The maximum length of any name, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -147,10 +145,8 @@ pub enum Effect {
     /// Keeps this many of the product's seats from being borrowed (level 3).
     Unborrowable(u32),
     /// Extends their leases to this many milliseconds, if their clients accept that (level 4).
-    #[doc(hidden)]
     MinimumTtl(u64),
     /// Refuses their requests without one of [`Policy::projects`] (level 4).
-    #[doc(hidden)]
     RequireProject,
 }
 
@@ -190,7 +186,6 @@ impl Rule {
     }
 
     /// Returns the lowest feature level that can apply the rule.
-    #[doc(hidden)]
     pub fn level(&self) -> Level {
         use Effect::{Idle, MaximumTtl, ShowHolders, Unborrowable};
         let is_new =
@@ -203,7 +198,6 @@ impl Rule {
     }
 
     /// Returns the groups that the rule does not apply to.
-    #[doc(hidden)]
     pub fn except_groups(&self) -> &[u32] {
         self.conditions.as_ref().map_or(&[], |it| &it.except_groups)
     }
@@ -254,7 +248,6 @@ impl Rule {
 impl Group {
     /// Builds the unnamed first group, which stores the settings of level 3 in the encoding of
     /// level 2. Returns `None` if there are no settings.
-    #[doc(hidden)]
     pub fn settings(user_domains: Vec<String>, time_zone: Option<String>) -> Option<Self> {
         let members =
             Members { users: user_domains, hosts: Vec::from_iter(time_zone), ..Members::default() };
@@ -275,7 +268,6 @@ pub fn is_valid_name(name: &str) -> bool {
 
 /// Normalizes a project's name: lower case, single spaces between words, and no invisible
 /// characters.
-#[doc(hidden)]
 pub fn project_key(name: &str) -> String {
     let visible = fold(&name.replace(license::product::is_invisible, ""));
     visible.split([' ', '\u{a0}']).filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
@@ -288,25 +280,21 @@ impl Policy {
     }
 
     /// Returns the domains whose users are the site's own (level 3).
-    #[doc(hidden)]
     pub fn user_domains(&self) -> &[String] {
         self.settings().map_or(&[], |settings| &settings.users)
     }
 
     /// Returns the site's time zone, which only reports use (level 3).
-    #[doc(hidden)]
     pub fn time_zone(&self) -> Option<&str> {
         self.settings()?.hosts.first().map(String::as_str)
     }
 
     /// Returns the projects that satisfy a rule which requires one. If empty, any does (level 4).
-    #[doc(hidden)]
     pub fn projects(&self) -> &[String] {
         self.settings().map_or(&[], |settings| &settings.subjects)
     }
 
     /// Returns the subnets from which applications need no credential (level 4).
-    #[doc(hidden)]
     pub fn anonymous_subnets(&self) -> &[Subnet] {
         self.settings().map_or(&[], |settings| &settings.subnets)
     }
@@ -316,7 +304,6 @@ impl Policy {
     }
 
     /// Returns the groups that the file defines.
-    #[doc(hidden)]
     pub fn named_groups(&self) -> &[Group] {
         &self.groups[usize::from(self.settings().is_some())..]
     }

@@ -11,18 +11,14 @@ use license::terms::Terms;
 use license::trust::VendorRoot;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use crate::accounts::query::{AccountLicense, AccountView};
 use crate::command::{ShareState, Token};
-#[doc(hidden)]
 pub use crate::machines::counted::CONTAINERS;
 use crate::name::{HolderName, Subject};
-pub use crate::query::leases::{
-    Filter, Flags, HolderView, LeaseDetails, NameFilter, Paged, QueuedView,
-};
+pub use crate::query::leases::{Filter, Flags, HolderView, LeaseDetails, Paged, QueuedView};
 pub use crate::query::products::{Entitlement, ProductView};
-#[doc(hidden)]
-pub use crate::seats::{payment::Payment, prices::Priced};
+pub use crate::seats::payment::Payment;
+pub use crate::seats::prices::Priced;
 use crate::state::table::Sum;
 use crate::time::{ClusterTime, Ttl};
 

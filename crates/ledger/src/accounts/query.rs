@@ -46,7 +46,6 @@ pub struct AccountLicense {
     pub used: LicenseUse,
 }
 
-#[doc(hidden)]
 impl Ledger {
     /// Returns an account's summary, which is empty if it is unknown. Scans its leases and tokens.
     pub fn account(&self, name: &AccountName) -> AccountView {

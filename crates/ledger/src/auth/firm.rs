@@ -44,7 +44,6 @@ impl Ledger {
     }
 
     /// Returns a firm's portal, and the date of its last sync or else of its first activation.
-    #[doc(hidden)]
     pub fn portal_of(&self, firm: FirmCode) -> Option<&(RecordPortal, Option<WallTime>)> {
         self.state.tagged.portals.get(&firm)
     }

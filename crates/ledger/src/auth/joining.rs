@@ -29,7 +29,7 @@ use crate::time::wall::add_millis;
 /// The resolution with which a machine's last use is stored: one hour.
 const LAST_USE_RESOLUTION_MILLIS: u64 = 3_600_000;
 
-/// An idempotent change to access control. New commands go in [`LaterCommand`].
+/// An idempotent change to access control. Logs also store other commands in this enum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AccessChange {
@@ -70,10 +70,9 @@ pub enum AccessChange {
     },
     /// Lets the removed machines with these labels join again (level 5).
     AllowMachines(Vec<Name>),
-    /// Consumes units, with an optional project and the machine's host fingerprint (level 5). It is
-    /// here because [`Command`](crate::command::Command) cannot gain variants.
+    /// Consumes units, with an optional project and the machine's host fingerprint (level 5).
     Consume(Consume, Option<Name>, MachineClaim),
-    /// Every command from level 6 on. Use [`Command::later`](crate::command::Command::later).
+    /// A command of level 6. Use [`Command::later`](crate::command::Command::later).
     Later(LaterCommand),
 }
 
@@ -160,7 +159,6 @@ impl From<JoinRefusal> for Refusal {
     }
 }
 
-#[doc(hidden)]
 impl Ledger {
     pub(crate) fn change_access(
         &mut self,
@@ -221,7 +219,11 @@ impl Ledger {
     }
 
     /// Returns the code with this digest, if a machine at `address` may use it now.
-    pub fn check_code(&self, digest: &[u8; 32], address: IpAddr) -> Result<&JoinCode, JoinRefusal> {
+    pub(crate) fn check_code(
+        &self,
+        digest: &[u8; 32],
+        address: IpAddr,
+    ) -> Result<&JoinCode, JoinRefusal> {
         self.usable_code(digest, address, true)
     }
 

@@ -25,11 +25,9 @@ const BACKUP: Format = Format { what: "backup", magic: *b"TRBK", version: 1 };
 pub const HEADER_BYTES_MAX: usize = 4_096;
 
 /// The operator action that records a stored backup.
-#[doc(hidden)]
 pub const BACKUP_ACTION: &str = "backup";
 
 /// The marker of optional data after the snapshot, which this crate does not read.
-#[doc(hidden)]
 pub const EXTRAS: &[u8] = b"trine backup extras 1\n";
 
 /// The length of the fields before the header: magic number, version and header length.
@@ -193,7 +191,6 @@ impl Backup {
     ///
     /// From level 3, a restore of the result keeps the remaining parts. The caller must then upload
     /// their pages to the nodes.
-    #[doc(hidden)]
     pub fn supply_history(&mut self, first: u64) -> Option<Reach> {
         let parts = &mut self.ledger.state.history_parts;
         parts.iter().next_back().filter(|(last, _)| **last >= first)?;
@@ -214,7 +211,6 @@ impl Backup {
 
 impl Ledger {
     /// Returns when the last backup was recorded. Level 1 records none.
-    #[doc(hidden)]
     pub fn last_backup(&self) -> Option<WallTime> {
         let (date, _) = self.actions().find(|(_, action)| action.action == BACKUP_ACTION)?;
         // A cluster has no date in its first second.

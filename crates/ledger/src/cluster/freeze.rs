@@ -21,7 +21,6 @@ impl Ledger {
     }
 
     /// Returns when a product's grant freeze ends, or `None` if the product is not frozen.
-    #[doc(hidden)]
     pub fn frozen_until(&self, product: &ProductName) -> Option<ClusterTime> {
         self.freeze_end(product).filter(|until| self.clock() < *until)
     }

@@ -29,10 +29,11 @@ pub struct RemoveLicense {
 }
 
 /// Records the portal that updates a firm's licenses. Ignored if the firm never had a license.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordPortal {
+    /// The firm.
     pub firm: FirmCode,
+    /// The address of its portal.
     pub url: String,
     /// The portal's CA certificates in PEM format; empty for the system's CAs.
     pub ca: String,

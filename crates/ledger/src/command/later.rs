@@ -1,15 +1,14 @@
-//! The commands from level 6 on.
+//! The commands of level 6.
 //!
-//! [`Command`] is a released exhaustive enum, so it cannot gain variants. New commands are variants
-//! of [`LaterCommand`], which the log stores inside the last variant of [`AccessChange`]. Other
-//! crates use [`Command::later`] and [`Command::as_later`], and do not depend on that nesting.
+//! Logs store them inside [`AccessChange::Later`], so they cannot move to [`Command`]. Other crates
+//! use [`Command::later`] and [`Command::as_later`], and do not depend on that nesting.
 
 use serde::{Deserialize, Serialize};
 
 use super::{AccessChange, Command, ConsumePinned};
 use crate::level::Level;
 
-/// A command from level 6 on. The position is the encoding, so new variants go at the end.
+/// A command of level 6. A variant is stored by its position. New commands go in [`Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LaterCommand {
@@ -28,9 +27,8 @@ impl LaterCommand {
     }
 }
 
-#[doc(hidden)]
 impl Command {
-    /// Wraps a command from level 6 on for the log.
+    /// Wraps a command of level 6 for the log.
     pub fn later(command: LaterCommand) -> Self {
         Self::Access(AccessChange::Later(command).into())
     }

@@ -53,14 +53,11 @@ pub enum AcquireOption {
     /// The caller is running on a lease that was lost in a restore, so it bypasses the grant freeze
     /// and the queue (level 5). From level 6, if it has to wait, it queues ahead of all others and
     /// is served during the freeze. A retry may change it.
-    #[doc(hidden)]
     Reclaim,
     /// The host fingerprint of the requester's machine (level 5). A retry may change it.
-    #[doc(hidden)]
     Machine(Box<MachineClaim>),
     /// The caller is a program that has lost its seat and is paused. If it queues during the grant
     /// freeze, it goes before all new programs (level 6). A retry may change it.
-    #[doc(hidden)]
     Paused,
 }
 
@@ -214,7 +211,6 @@ pub struct RenewIdle {
 
 /// Replaces the maintenance window (level 4). During the window, renewals last long enough for
 /// holders to survive an outage of the servers.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetMaintenance {
     /// From now, in cluster time. 0 ends the window.

@@ -156,7 +156,6 @@ pub enum RuleRefusal {
         "license {license} of {product} lacks the features {missing:#x}; ask the vendor for an upgrade"
     )]
     FeatureMissing { product: ProductName, license: LicenseId, missing: u32 },
-    #[doc(hidden)]
     #[error(transparent)]
     Join(super::JoinRefusal),
     #[error(

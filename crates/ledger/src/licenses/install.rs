@@ -74,7 +74,6 @@ impl Ledger {
     }
 
     /// Checks whether a new license with these terms, signed under `root`, could be installed.
-    #[doc(hidden)]
     pub fn would_install(&self, terms: &Terms, root: [u8; 32]) -> Result<(), Refusal> {
         terms.validate_at(self.level()).map_err(|why| Refusal::Package(why.into()))?;
         self.check_vendor_conflicts(terms, root)?;
@@ -103,7 +102,6 @@ impl Ledger {
     }
 
     /// Returns whether a license is stored only as the revocation of a returned ticket.
-    #[doc(hidden)]
     pub fn is_returned(&self, id: LicenseId) -> bool {
         self.state.tagged.returned.get(&id).is_some()
     }

@@ -26,7 +26,6 @@ pub(crate) struct LicenseStatus {
 
 impl Ledger {
     /// Returns the borrowed seats of a license, and the date on which the last of them ends.
-    #[doc(hidden)]
     pub fn borrowed_of(&self, license: LicenseId) -> Option<(u64, WallTime)> {
         let pool = self.index.pools.get(&self.terms(license)?.pool())?;
         let (mut seats, mut deadline) = (0, None);

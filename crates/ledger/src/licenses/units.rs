@@ -71,7 +71,6 @@ pub(crate) struct Shortage {
 impl Ledger {
     /// Returns how many units the latest refused request lacked. Returns 0 if that request is older
     /// than `age_ms`, or if the product was refilled since.
-    #[doc(hidden)]
     pub fn units_missing(&self, license: LicenseId, age_ms: u64) -> u64 {
         let is_current = |it: &&Shortage| {
             self.clock().millis_since(it.at) <= age_ms && it.sold == self.units_in_pool(license)
@@ -80,7 +79,6 @@ impl Ledger {
     }
 
     /// Returns the licenses that have ever refused a request for lack of units.
-    #[doc(hidden)]
     pub fn short_licenses(&self) -> impl Iterator<Item = &LicenseId> {
         self.state.tagged.shortages.iter().map(|it| it.0)
     }
@@ -97,7 +95,6 @@ impl Ledger {
     }
 
     /// Returns the licenses that paid for a remembered consumption. There are none below level 6.
-    #[doc(hidden)]
     pub fn paid_by(&self, id: LeaseId) -> impl Iterator<Item = LicenseId> {
         self.state.tagged.receipts.get(&id).into_iter().flat_map(|it| &it.parts).map(|it| it.0)
     }
@@ -107,7 +104,6 @@ impl Ledger {
     /// Returns `None` if one of the licenses is removed or revoked, has fewer units than were used,
     /// or has ended by the date `earliest`. The terms may come from a restored backup, so the
     /// caller must compare them with the signed packages.
-    #[doc(hidden)]
     #[expect(clippy::type_complexity, reason = "only a witness reads it")]
     pub fn units_evidence(
         &self,

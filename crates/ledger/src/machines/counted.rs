@@ -68,7 +68,6 @@ impl Caller<'_> {
 
 impl Ledger {
     /// Returns whether a request for these products depends on the identity of the machine.
-    #[doc(hidden)]
     pub fn counts_machines<'a>(
         &self,
         subject: &Subject,

@@ -51,7 +51,6 @@ pub struct Decision {
     /// Every matching rule that names no license, in file order.
     pub rules: Vec<RuleId>,
     /// The matching rules that name licenses, of any product, in file order.
-    #[doc(hidden)]
     pub license_rules: Vec<RuleId>,
     /// The reservations that the requester may use.
     pub reservations: Vec<Reservation>,
@@ -66,14 +65,12 @@ pub struct Decision {
     /// The longest TTL.
     pub ttl_max_ms: Option<u64>,
     /// The shortest TTL.
-    #[doc(hidden)]
     pub ttl_min_ms: Option<u64>,
     /// Whether the requester may list the product's holders.
     pub may_list_holders: bool,
     /// The highest number of seats that a matching rule keeps from being borrowed, and that rule.
     pub(crate) unborrowable: Option<(u32, RuleId)>,
     /// The first rule that requires a project.
-    #[doc(hidden)]
     pub project: Option<RuleId>,
     context: Context,
     /// Whether only the rules that name the product apply.
@@ -134,14 +131,8 @@ impl Scope {
 }
 
 impl Compiled {
-    /// Indexes a policy that passed [`Policy::validate`].
-    pub fn new(policy: Arc<Policy>) -> Self {
-        Self::with_licenses(policy, RuleLicenses::new())
-    }
-
-    /// Indexes a policy that also passed [`Policy::validate_licenses`], with its rules' licenses.
-    #[doc(hidden)]
-    pub fn with_licenses(policy: Arc<Policy>, licenses: RuleLicenses) -> Self {
+    /// Indexes a policy that passed [`Policy::validate`] and [`Policy::validate_licenses`].
+    pub fn new(policy: Arc<Policy>, licenses: RuleLicenses) -> Self {
         Self::at_level(policy, licenses, HIGHEST)
     }
 
@@ -182,18 +173,12 @@ impl Compiled {
 
     /// Calls [`Compiled::decide_in`] for a request without a vendor or version.
     pub fn decide(&self, who: &Who<'_>, product: &ProductName) -> Decision {
-        self.decide_in(who, product, Context::default())
+        self.decide_in(who, product, Context::default(), false)
     }
 
-    /// Collects the rules that apply to a requester of a product.
-    pub fn decide_in(&self, who: &Who<'_>, product: &ProductName, context: Context) -> Decision {
-        self.decide_among(who, product, context, false)
-    }
-
-    /// Works like [`Compiled::decide_in`]. With `is_named_only`, it skips the rules for a vendor or
-    /// for all products.
-    #[doc(hidden)]
-    pub fn decide_among(
+    /// Collects the rules that apply to a requester of a product. With `is_named_only`, it skips
+    /// the rules for a vendor or for all products.
+    pub fn decide_in(
         &self,
         who: &Who<'_>,
         product: &ProductName,
@@ -319,8 +304,7 @@ impl Compiled {
     }
 
     /// Applies a rule that requires a project.
-    #[doc(hidden)]
-    pub fn check_project(
+    pub(crate) fn check_project(
         &self,
         rule: RuleId,
         product: &ProductName,

@@ -13,14 +13,12 @@ use crate::command::Refusal;
 /// The maximum number of license ids in all rules.
 const LICENSES_MAX: usize = 1_000;
 
-/// The licenses of each rule that names any, by the rule's position. [`Policy`] is a released type
-/// and cannot hold them.
-#[doc(hidden)]
+/// The licenses of each rule that names any, by the rule's position. They are not part of
+/// [`Policy`], because logs and snapshots store that type with fixed fields.
 pub type RuleLicenses = BTreeMap<u32, Vec<LicenseId>>;
 
 impl Policy {
     /// Checks that each of these rules can name licenses.
-    #[doc(hidden)]
     pub fn validate_licenses(&self, licenses: &RuleLicenses) -> Result<(), String> {
         let count: usize = licenses.values().map(Vec::len).sum();
         if count > LICENSES_MAX {
@@ -48,7 +46,6 @@ impl Policy {
     }
 }
 
-#[doc(hidden)]
 impl Compiled {
     /// Returns the rules that name each license, in file order.
     pub fn by_license(&self) -> &BTreeMap<LicenseId, Vec<RuleId>> {

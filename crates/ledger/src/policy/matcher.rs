@@ -34,7 +34,6 @@ impl Subnet {
     }
 
     /// Returns whether the subnet contains an address.
-    #[doc(hidden)]
     pub fn contains(&self, address: IpAddr) -> bool {
         bits(address) & self.mask == self.network
     }

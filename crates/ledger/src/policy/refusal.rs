@@ -76,7 +76,6 @@ pub enum PolicyRefusal {
     )]
     Unborrowable(Citation, ProductName, u32),
     /// The request names no listed project. The flag is set if it names an unlisted one (level 4).
-    #[doc(hidden)]
     #[error(
         "{0} requires a project for {1}{other}; set TRINE_PROJECT to one from the license administrator's list",
         other = if *.2 { ", and this one is not listed" } else { "" }

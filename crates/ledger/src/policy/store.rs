@@ -56,7 +56,6 @@ pub struct StoredPolicy {
 
 impl Policy {
     /// Returns the lowest feature level that can apply the policy.
-    #[doc(hidden)]
     pub fn level(&self) -> Level {
         let least = match self.settings() {
             None => Level::TWO,
@@ -68,14 +67,8 @@ impl Policy {
         self.rules.iter().map(Rule::level).fold(least, Level::max)
     }
 
-    /// Returns the commands that apply this policy, in order.
-    pub fn commands(&self, expected_revision: u64, by: &Subject) -> Vec<Command> {
-        self.commands_with(&RuleLicenses::new(), expected_revision, by)
-    }
-
-    /// Works like [`Self::commands`] for a policy whose rules may name licenses.
-    #[doc(hidden)]
-    pub fn commands_with(
+    /// Returns the commands that apply this policy and the licenses that its rules name, in order.
+    pub fn commands(
         &self,
         licenses: &RuleLicenses,
         expected_revision: u64,

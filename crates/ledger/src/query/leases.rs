@@ -55,13 +55,10 @@ pub struct LeaseDetails {
     /// The features that this license currently enables.
     pub feature: license::terms::Feature,
     /// Whether the site would extend it beyond its TTL.
-    #[doc(hidden)]
     pub is_extendable: bool,
     /// The customer's name in that license.
-    #[doc(hidden)]
     pub licensee: String,
     /// Its custom fields.
-    #[doc(hidden)]
     pub fields: BTreeMap<String, String>,
 }
 
@@ -74,24 +71,18 @@ pub struct Filter {
     pub search: String,
     /// Only borrowed leases and requests to borrow.
     pub borrowed_only: bool,
+    /// The user, under any of the site's spellings and ignoring case; empty for any.
+    pub user: String,
+    /// The machine, ignoring case; empty for any.
+    pub machine: String,
+    /// The beginning of the user or of the machine, ignoring case.
+    pub prefix: String,
+    /// The account; `None` for any.
+    pub account: Option<AccountName>,
     /// 0, or `next` of the previous page.
     pub cursor: u64,
     /// The page size; 0 means 100.
     pub limit: usize,
-}
-
-/// Narrows a [`Filter`] by names, which are indexed. Each ignores case, and is empty for any.
-#[doc(hidden)]
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NameFilter {
-    /// The user, under any of the site's spellings.
-    pub user: String,
-    /// The machine.
-    pub machine: String,
-    /// The beginning of the user or of the machine.
-    pub prefix: String,
-    /// The account; `None` for any.
-    pub account: Option<AccountName>,
 }
 
 /// One page of a list.
@@ -123,13 +114,10 @@ pub struct HolderView {
     /// Whether its holder was told to give it up, because it is idle.
     pub reclaiming: bool,
     /// The user, machine or credential whose leases share their seats.
-    #[doc(hidden)]
     pub station: Option<Name>,
     /// What its seats pay for, if it is listed under a token pool.
-    #[doc(hidden)]
     pub priced: Option<Priced>,
     /// The tokens that pay for its seats, if it is listed under its product.
-    #[doc(hidden)]
     pub payments: Vec<Payment>,
 }
 
@@ -146,24 +134,29 @@ pub struct QueuedView {
     /// Whether it wants to borrow them.
     pub borrowed: bool,
     /// The product that it waits for, if it is listed under a token pool.
-    #[doc(hidden)]
     pub priced: Option<Priced>,
     /// The project that the seats will be charged to.
     pub project: Option<Name>,
 }
 
-impl NameFilter {
+impl WantedSeats {
+    fn is_listed_under(&self, product: &ProductName) -> bool {
+        self.asked().0 == product || self.pools().any(|it| it == product)
+    }
+}
+
+impl Filter {
     /// Returns the filter with its names normalized as the ledger stores them.
     fn normalized(&self, ledger: &Ledger) -> Self {
         Self {
             user: ledger.normalize_user_name(&self.user),
             machine: fold(&self.machine),
             prefix: ledger.index.policy.normalize_user(&self.prefix),
-            account: self.account.clone(),
+            ..self.clone()
         }
     }
 
-    fn matches(&self, requester: &Requester) -> bool {
+    fn matches_names(&self, requester: &Requester) -> bool {
         let folded = |name: &Option<Name>| fold(name.as_ref().map_or("", Name::as_str));
         let is = |wanted: &str, name| wanted.is_empty() || folded(name) == wanted;
         let begins = |name| self.prefix.is_empty() || folded(name).starts_with(&self.prefix);
@@ -176,15 +169,7 @@ impl NameFilter {
         let names = [(&self.user, false), (&self.machine, false), (&self.prefix, true)];
         names.into_iter().map(|(name, it)| (name.as_str(), it)).find(|(name, _)| !name.is_empty())
     }
-}
 
-impl WantedSeats {
-    fn is_listed_under(&self, product: &ProductName) -> bool {
-        self.asked().0 == product || self.pools().any(|it| it == product)
-    }
-}
-
-impl Filter {
     /// Converts an entry's product and count to those of the product or token pool being listed.
     fn convert_to_listed(
         &self,
@@ -200,7 +185,7 @@ impl Filter {
         }
     }
 
-    fn matcher<'a>(&'a self, by_name: &'a NameFilter) -> impl Fn(Demand<'_>) -> bool + 'a {
+    fn matcher(&self) -> impl Fn(Demand<'_>) -> bool + '_ {
         let search = self.search.to_lowercase();
         move |demand| {
             let Requester { user, machine, .. } = &demand.checkout().requester;
@@ -208,8 +193,8 @@ impl Filter {
             let mut texts = names.chain([demand.wanted.holder.as_str(), demand.subject.as_str()]);
             (!self.borrowed_only || demand.checkout().borrow_ms.is_some())
                 && self.product.as_ref().is_none_or(|it| demand.wanted.is_listed_under(it))
-                && by_name.matches(demand.requester())
-                && by_name
+                && self.matches_names(demand.requester())
+                && self
                     .account
                     .as_ref()
                     .is_none_or(|it| demand.subject.account() == Some(it.as_str()))
@@ -280,17 +265,11 @@ impl Ledger {
     }
 
     /// Returns a page of live leases, ordered by fencing token. Without `search` and
-    /// `borrowed_only`, it reads only that page.
+    /// `borrowed_only`, it reads only that page, or the leases of the named users or machines.
     pub fn holders(&self, filter: &Filter) -> Paged<HolderView> {
-        self.holders_named(filter, &NameFilter::default())
-    }
-
-    /// Works like [`Self::holders`] for some users or machines, and reads only their leases.
-    #[doc(hidden)]
-    pub fn holders_named(&self, filter: &Filter, names: &NameFilter) -> Paged<HolderView> {
-        let names = names.normalized(self);
-        let (start, matches) = (Token(filter.cursor), filter.matcher(&names));
-        let pools = self.selected_pools(filter, &names);
+        let filter = &filter.normalized(self);
+        let (start, matches) = (Token(filter.cursor), filter.matcher());
+        let pools = self.selected_pools(filter);
         let view = |id: &LeaseId| {
             let (lease, _) = self
                 .state
@@ -305,7 +284,7 @@ impl Ledger {
             Some((lease.grant.token.0, view))
         };
         let one_pool = filter.product.as_ref().filter(|it| !self.has_priced_leases(it));
-        if let Some((name, is_prefix)) = names.lookup() {
+        if let Some((name, is_prefix)) = filter.lookup() {
             let leases = match one_pool {
                 Some(product) => self.index.pools.get(product).map(|pool| &pool.leases),
                 None => Some(&self.index.seats),
@@ -323,7 +302,7 @@ impl Ledger {
         } else if let Some(product) = one_pool {
             let leases = self.index.pools.get(product).map(|pool| pool.leases.range(start..));
             filter.page(leases.into_iter().flatten().filter_map(|(_, id)| view(id)))
-        } else if filter.product.is_some() || names.account.is_some() {
+        } else if filter.product.is_some() || filter.account.is_some() {
             let mut tokens: Vec<_> = pools.flat_map(|pool| pool.leases.range(start..)).collect();
             tokens.sort_unstable();
             tokens.dedup();
@@ -334,7 +313,6 @@ impl Ledger {
     }
 
     /// Returns a lease, or `None` if it is not live.
-    #[doc(hidden)]
     pub fn holder_view(&self, id: LeaseId) -> Option<HolderView> {
         let (lease, subject) = self.state.lease(id)?;
         let checkout = lease.wanted.checkout();
@@ -353,12 +331,8 @@ impl Ledger {
     }
 
     /// Returns the pools that a listing has to read.
-    fn selected_pools<'a>(
-        &'a self,
-        filter: &Filter,
-        names: &NameFilter,
-    ) -> Box<dyn Iterator<Item = &'a Pool> + 'a> {
-        match (&filter.product, &names.account) {
+    fn selected_pools<'a>(&'a self, filter: &Filter) -> Box<dyn Iterator<Item = &'a Pool> + 'a> {
+        match (&filter.product, &filter.account) {
             (Some(product), _) => Box::new(self.pools_for(product)),
             (None, Some(account)) => {
                 Box::new(self.pools_in(Some(account.as_str()), None).map(|(_, pool)| pool))
@@ -380,7 +354,6 @@ impl Ledger {
     }
 
     /// Returns the number of a product's live leases, or `None` if the product is unknown.
-    #[doc(hidden)]
     pub fn lease_count(&self, product: &ProductName) -> Option<u64> {
         self.pools_for(product).next()?;
         let own = self.index.pools.get(product).map_or(0, |pool| pool.leases.len());
@@ -393,15 +366,9 @@ impl Ledger {
 
     /// Returns a page of queued requests, ordered by product and position.
     pub fn queue(&self, filter: &Filter) -> Paged<QueuedView> {
-        self.queue_named(filter, &NameFilter::default())
-    }
-
-    /// Works like [`Self::queue`] for some users or machines.
-    #[doc(hidden)]
-    pub fn queue_named(&self, filter: &Filter, names: &NameFilter) -> Paged<QueuedView> {
-        let names = names.normalized(self);
-        let matches = filter.matcher(&names);
-        let pools = self.selected_pools(filter, &names);
+        let filter = &filter.normalized(self);
+        let matches = filter.matcher();
+        let pools = self.selected_pools(filter);
         let queued = pools.flat_map(|pool| {
             let is_listed = filter.product.as_ref() == Some(&pool.name);
             pool.queue.iter().zip(1..).filter(move |(it, _)| is_listed || it.paid_for.is_none())

@@ -11,7 +11,6 @@ use crate::licenses::share::SHARES_NEEDED;
 use crate::state::{Installed, Revision};
 use crate::view::Service;
 
-#[doc(hidden)]
 impl Ledger {
     /// Returns the ids of the installed licenses after `after`, in order.
     pub fn license_ids(&self, after: Option<LicenseId>) -> impl Iterator<Item = LicenseId> + '_ {
@@ -56,7 +55,6 @@ impl Ledger {
     }
 
     /// Returns the last terms of each removed license.
-    #[doc(hidden)]
     pub fn removed_terms(&self) -> impl Iterator<Item = &Terms> {
         self.state.tagged.removed.iter().map(|(_, it)| it.current.license.terms())
     }

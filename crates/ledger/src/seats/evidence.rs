@@ -27,7 +27,6 @@ pub struct Evidence<'a> {
     /// Its seats, or its tokens if `priced` is set.
     pub count: u32,
     /// The product that the tokens pay for, if `count` is in tokens.
-    #[doc(hidden)]
     pub priced: Option<Priced>,
     /// Its seats on each license, beginning with that of `terms`.
     pub split: Vec<(&'a Terms, u32)>,
@@ -54,8 +53,7 @@ impl Ledger {
             let is_own = terms.license == license && lease.wanted.pools().any(|it| terms.is_in(it));
             (is_own && self.serves(license, terms).is_ok()).then_some((terms, seats))
         };
-        // Released clients expect a proof under a token pool's terms to state all seats
-        // in its tokens.
+        // Clients expect a proof under a token pool's terms to state all seats in its tokens.
         let (seats, payments) = (lease.wanted.checkout().count, lease.wanted.payments());
         let first = payments.first().filter(|_| lease.wanted.own_seats() == 0);
         let priced = first.map(|_| Priced { product: lease.wanted.product.clone(), count: seats });

@@ -202,7 +202,6 @@ impl Ledger {
     ///
     /// Products that share a token pool are checked one by one. The caller's lingering seats count
     /// only if they cover the request.
-    #[doc(hidden)]
     pub fn would_grant(
         &self,
         body: &Acquire,

@@ -27,7 +27,6 @@ impl Ledger {
     }
 
     /// Returns the remaining time of the maintenance window, or 0 if there is none.
-    #[doc(hidden)]
     pub fn maintenance_ms(&self) -> u64 {
         self.state.tagged.maintenance.get(&()).map_or(0, |until| until.millis_since(self.clock()))
     }
@@ -54,14 +53,12 @@ impl Ledger {
     }
 
     /// Returns whether a maintenance window or a minimum TTL is in effect.
-    #[doc(hidden)]
     pub fn extends_some(&self) -> bool {
         let mut rules = self.index.policy.policy().rules.iter();
         self.maintenance_ms() > 0 || rules.any(|rule| matches!(rule.effect, Effect::MinimumTtl(_)))
     }
 
     /// Returns whether this lease could be renewed beyond its TTL.
-    #[doc(hidden)]
     pub fn extends(&self, id: LeaseId) -> bool {
         self.state.lease(id).is_some_and(|(lease, _)| self.extended_renewal_ms(lease).is_some())
     }
@@ -92,7 +89,6 @@ impl Ledger {
 
     /// Returns the leases whose holders would stop if all servers were down for the window, soonest
     /// first.
-    #[doc(hidden)]
     pub fn unextended(&self) -> impl Iterator<Item = LeaseId> {
         let safe = self.clock().plus_millis(self.maintenance_hold_ms());
         let is_used = |lease: &Lease| {

@@ -24,7 +24,6 @@ use crate::state::encoding;
 use crate::usage::detail::Detail;
 
 /// What the caller asked for, when a token pool pays for it.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Priced {
@@ -115,7 +114,6 @@ impl WantedSeats {
 impl Ledger {
     /// Returns the token pools that can pay for a product, by name, each with its highest price.
     /// Licenses outside their dates count only if all of them are.
-    #[doc(hidden)]
     pub fn prices_of(&self, product: &ProductName) -> BTreeMap<&ProductName, u32> {
         let listing = || self.index.prices.by_product.get(product).into_iter().flatten();
         let (has_current, mut prices) =
@@ -266,7 +264,6 @@ impl Ledger {
     }
 
     /// Returns the products in a license's price list that another firm owns here.
-    #[doc(hidden)]
     pub fn left_out(&self, id: LicenseId) -> &[ProductName] {
         self.state.tagged.left_out.get(&id).map_or(&[], |names| names)
     }

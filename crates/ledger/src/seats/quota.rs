@@ -441,7 +441,7 @@ impl Ledger {
         };
         let vendor = self.vendor_for_rules(&subject.pool(pool));
         let context = Context { vendor, version, borrowed };
-        self.index.policy.decide_among(&who, product, context, is_named_only)
+        self.index.policy.decide_in(&who, product, context, is_named_only)
     }
 
     /// Evaluates the policy for a request with this version and borrowing period.

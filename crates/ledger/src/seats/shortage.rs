@@ -30,7 +30,6 @@ impl Ledger {
 
     /// Returns the free seats of `product` that a request cannot use, for each kind of reason.
     /// `u64::MAX` means unlimited. Licenses that are not assigned to the caller are omitted.
-    #[doc(hidden)]
     pub fn unsuitable_seats(
         &self,
         body: &Acquire,

@@ -288,7 +288,6 @@ fn decode_state(file: &[u8]) -> Result<State, CodecError> {
 }
 
 /// Appends the hash and checksum that an edited snapshot needs to be read.
-#[doc(hidden)]
 pub fn seal_snapshot(file: &[u8]) -> Result<Vec<u8>, CodecError> {
     let summed = [file, &decode_state(file)?.hash()].concat();
     Ok([&summed[..], &Sha256::digest(&summed)].concat())

@@ -125,22 +125,17 @@ pub enum Detail {
     /// The license's account was migrated from a cluster where it had `used` units (level 3).
     UnitsCarriedOver { license: LicenseId, used: u64 },
     /// The project of the `UnitsConsumed` that follows (level 4).
-    #[doc(hidden)]
     UnitsProject { project: Name },
     /// What a lease of a token pool pays for. Precedes its `Granted`, `Carried` and `Ended`, if it
     /// was granted at level 4.
-    #[doc(hidden)]
     Priced { seat: Token, priced: Priced },
     /// The machine and the station that a lease counts as, where they differ from its requester's
     /// and its subject. Precedes its `Granted`, `Carried` and `Ended` (level 5).
-    #[doc(hidden)]
     Counted { seat: Token, machine: Name, station: Name },
     /// The tokens that pay for a lease. Precedes its `Granted`, `Carried` and `Ended`. A `Moved` or
     /// `Reduced` that changes them follows two of these: before and after (level 5).
-    #[doc(hidden)]
     Paid { seat: Token, payments: Vec<Payment> },
     /// The price list of a license. Follows its `Licensed` (level 5).
-    #[doc(hidden)]
     Prices { license: LicenseId, prices: Vec<(ProductName, u32)> },
 }
 

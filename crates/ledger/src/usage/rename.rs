@@ -10,7 +10,6 @@ struct Renamer<'a>(&'a dyn Fn(&str) -> Subject);
 impl DetailedPage {
     /// Renames users, machines, holders and credentials. Drops addresses, the names of rules, and
     /// the details of operators' changes.
-    #[doc(hidden)]
     pub fn rename(&mut self, rename: &dyn Fn(&str) -> Subject) {
         let renamer = Renamer(rename);
         self.page.records.iter_mut().for_each(|record| renamer.fact(&mut record.fact));

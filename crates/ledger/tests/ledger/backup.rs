@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use crate::support::{self, ISSUED, World, digest_of, subject, terms};
-use ledger::backup::{Backup, Front, Header};
+use ledger::cluster::backup::{Backup, Front, Header};
 use ledger::command::{
     Acquire, Action, Batch, Command, LeaseId, Outcome, Refusal, Restore, RestoreFinish,
     RestoreRefusal,

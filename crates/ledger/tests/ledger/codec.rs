@@ -192,7 +192,7 @@ fn a_batch_and_a_snapshot_of_level_2_keep_their_encoding() {
         }),
         Command::RemoveLicense(RemoveLicense { license, by: ops() }),
     ];
-    commands.extend(ledger::policy::Policy::default().commands(0, &ops()));
+    commands.extend(ledger::policy::Policy::default().commands(&Default::default(), 0, &ops()));
     let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
     let (batch, mut ledger) = (Batch { stamp, commands }, Ledger::new());
     ledger.apply(1, 1, &batch);

@@ -177,9 +177,9 @@ impl Site {
             Action::Acquire(ask, extras, features) => {
                 let (user, features) = (Some(ask.subject), *features);
                 let options = Options { user, machine: user, features, ..Options::default() };
-                model.acquire_as(ask, *extras, options)
+                model.acquire(ask, *extras, options)
             }
-            Action::Renew(id) => model.renew(*id, owner(model, *id), model.token(*id)),
+            Action::Renew(id) => model.renew(*id, owner(model, *id), model.token(*id), 0),
             Action::Cancel(id) => model.cancel(*id, owner(model, *id)),
         };
         model.hand_on();

@@ -259,7 +259,7 @@ impl Pair {
         self.policy_revision += 1;
         let source = format!("# {}", self.policy_revision);
         let policy = Policy { source, rules, ..Policy::default() };
-        policy.commands_with(&licenses, self.policy_revision - 1, &subject("ops"))
+        policy.commands(&licenses, self.policy_revision - 1, &subject("ops"))
     }
 
     /// From level 3, turns the renewals in two of every three entries into borrow extensions.
@@ -456,7 +456,7 @@ impl Pair {
         match (op, command) {
             (Op::Consume { product, roots, .. }, _) => {
                 let (c, pinned) = (command.consumption().unwrap(), self.pinned(roots));
-                self.model.consume_pinned(
+                self.model.consume(
                     c.id.0,
                     (0, PRODUCTS[*product], c.units),
                     c.not_after.0,
@@ -469,7 +469,7 @@ impl Pair {
                 let lock = self.extras(op).borrow.map(|_| digest_of(&KEY));
                 let (features, rank) = (features(op), self.rank(op));
                 let options = Options { features, lock, rank, ..Options::default() };
-                self.model.acquire_as(&ask, self.extras(op), options)
+                self.model.acquire(&ask, self.extras(op), options)
             }
             (_, Command::Renew(r) | Command::ExtendBorrow(ExtendBorrow { renew: r, .. }))
                 if r.hold_ended
@@ -485,7 +485,7 @@ impl Pair {
                 self.model.end_freeze();
                 Said::Done
             }
-            (_, Command::Renew(r)) => self.model.renew(r.lease.0, who(&r.subject), r.token.0),
+            (_, Command::Renew(r)) => self.model.renew(r.lease.0, who(&r.subject), r.token.0, 0),
             (_, Command::ExtendBorrow(ExtendBorrow { renew: r, period_ms })) => {
                 self.model.extend_borrow(r.lease.0, who(&r.subject), r.token.0, *period_ms)
             }

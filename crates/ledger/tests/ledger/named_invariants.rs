@@ -147,7 +147,7 @@ impl Pair {
         let extras = Extras { count: 1, borrow: lock.map(|_| 2 * HOUR) };
         let options =
             Options { user: Some(user), machine: Some(machine), lock, ..Options::default() };
-        let model_reply = self.model.acquire_as(&asked, extras, options);
+        let model_reply = self.model.acquire(&asked, extras, options);
         compare(self.cluster.apply(Command::AcquireWith(body)), &model_reply);
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use chacha20::ChaCha20Rng;
 use chacha20::rand_core::SeedableRng;
 use ledger::Ledger;
-use ledger::charter::ca_digest;
+use ledger::cluster::membership::ca_digest;
 use ledger::command::{
     Attest, BeginReplacement, Blob, Command, Genesis, Install, LogId, Member, RepairShare,
     ResetClock, RestorePart, RestorePlan, SignTerm,

@@ -55,7 +55,6 @@ pub(super) struct Installation {
     pub(super) used: WallTime,
 }
 
-#[doc(hidden)]
 impl Ledger {
     fn holders_of_credential<'a>(
         &'a self,

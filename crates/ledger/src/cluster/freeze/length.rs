@@ -68,7 +68,6 @@ impl Ledger {
 
     /// Returns a freeze length that outlasts this site's recent and live leases, or the maximum TTL
     /// if no duration was recorded. Reads every lease.
-    #[doc(hidden)]
     pub fn default_freeze_ms(&self) -> u64 {
         let recorded = self.state.tagged.longest_holds.iter().map(|(_, hold_ms)| *hold_ms).max();
         let Some(recorded) = recorded else { return Ttl::MILLIS_MAX };
@@ -77,7 +76,6 @@ impl Ledger {
 
     /// Returns the products whose freeze is shorter than the default, each with its length. Empty
     /// below level 6. Reads every lease.
-    #[doc(hidden)]
     pub fn shorter_freezes_ms(&self) -> BTreeMap<ProductName, u64> {
         if self.level() < Level::SIX || self.state.tagged.longest_holds.len() == 0 {
             return BTreeMap::new();

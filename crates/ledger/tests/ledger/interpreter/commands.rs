@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::support::{self, CLUSTER, FIRM, ISSUED, World, subject, terms};
 use ledger::Ledger;
-use ledger::charter::ca_digest;
+use ledger::cluster::membership::ca_digest;
 use ledger::command::{
     AbandonReplacement, Acquire, Anchor, AnchorId, Cancel, Command, Distrust, FinishReplacement,
     IssueToken, LeaseId, OrderRepair, RaiseLevel, Release, Renew, Restore, RestoreFinish,

@@ -8,8 +8,11 @@ use crate::support::subject;
 
 /// Returns the commands that upload a policy in two parts and apply it.
 fn upload(letter: &str, revision: u64) -> Vec<Command> {
-    Policy { source: letter.repeat(140_000), ..Policy::default() }
-        .commands(revision, &subject("ops"))
+    Policy { source: letter.repeat(140_000), ..Policy::default() }.commands(
+        &Default::default(),
+        revision,
+        &subject("ops"),
+    )
 }
 
 fn send(cluster: &mut Cluster, commands: &[Command]) -> Result<u64, Refusal> {
@@ -32,7 +35,8 @@ fn mixed_parts_and_invalid_policies_change_nothing() {
     assert_eq!(send(&mut cluster, &upload("a", 0)[..2]), Ok(0));
     assert_eq!(send(&mut cluster, &upload("b", 0)[1..]), Err(PolicyRefusal::Incomplete.into()));
     let rules = vec![Rule { groups: vec![7], ..Rule::new(1, Effect::Deny) }];
-    let dangling = Policy { rules, ..Policy::default() }.commands(0, &subject("ops"));
+    let dangling =
+        Policy { rules, ..Policy::default() }.commands(&Default::default(), 0, &subject("ops"));
     assert_eq!(send(&mut cluster, &dangling), Err(PolicyRefusal::Invalid.into()));
     assert_eq!(cluster.ledger.stored_policy(), None);
 }

@@ -19,7 +19,7 @@ impl Cluster {
         };
         let policy = Policy { rules: (1..).zip(rules).map(rule).collect(), ..Policy::default() };
         let revision = self.ledger.stored_policy().map_or(0, |stored| stored.revision);
-        for command in policy.commands(revision, &subject("ops")) {
+        for command in policy.commands(&Default::default(), revision, &subject("ops")) {
             self.apply(command).unwrap();
         }
     }

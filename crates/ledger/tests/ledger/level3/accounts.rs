@@ -11,7 +11,7 @@ use ledger::name::{HolderName, Subject};
 use ledger::policy::{Effect, Per, Rule};
 use ledger::time::Stamp;
 use ledger::usage::{Fact, Page};
-use ledger::view::{AccountView, Filter, NameFilter};
+use ledger::view::{AccountView, Filter};
 use license::model::Model;
 use license::package::PackageRefusal;
 use license::product::{LicenseId, ProductName, TmrId, WallTime};
@@ -132,10 +132,10 @@ fn each_account_has_its_own_pool_and_queue() {
         [Some("acme"), Some("acm"), None].map(pools),
         [vec!["acme/cad"], vec![], vec!["cad"]]
     );
-    let beta = NameFilter { account: "beta".parse().ok(), ..NameFilter::default() };
-    let holders = ledger.holders_named(&Filter::default(), &beta).items;
+    let beta = Filter { account: "beta".parse().ok(), ..Filter::default() };
+    let holders = ledger.holders(&beta).items;
     assert_eq!(Vec::from_iter(holders.iter().map(|it| it.seat.subject.as_str())), [OTHER]);
-    assert_eq!(ledger.queue_named(&Filter::default(), &beta).items, []);
+    assert_eq!(ledger.queue(&beta).items, []);
     assert_eq!(ledger.account_names(None).count(), 2);
     assert_eq!(ledger.bearer_tokens(), []);
 }

@@ -99,7 +99,7 @@ fn level_2_refuses_the_policy_features_of_level_3() {
     let groups = Vec::from_iter(Group::settings(Vec::new(), Some("UTC".into())));
     let policies = rules.map(|rule| Policy { rules: vec![rule], ..Policy::default() });
     for policy in policies.chain([Policy { groups, ..Policy::default() }]) {
-        let commands = policy.commands(0, &subject("ops")).into_iter();
+        let commands = policy.commands(&Default::default(), 0, &subject("ops")).into_iter();
         assert_eq!(commands.fold(String::new(), |_, it| short(cluster.apply(it))), "invalid");
     }
 }

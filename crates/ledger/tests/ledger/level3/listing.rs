@@ -1,6 +1,6 @@
 //! Listing leases by user and machine.
 
-use ledger::view::{Filter, NameFilter};
+use ledger::view::Filter;
 
 use super::cluster::Cluster;
 use super::requests::{ask, product};
@@ -16,16 +16,17 @@ fn leases_are_found_by_name_across_products_and_pages() {
     }
     cluster.release(7);
     let find = |of: Option<&str>, [user, machine, prefix]: [&str; 3]| {
-        let names = NameFilter {
+        let filter = Filter {
+            product: of.map(product),
             user: user.into(),
             machine: machine.into(),
             prefix: prefix.into(),
-            account: None,
+            limit: 2,
+            ..Filter::default()
         };
         let (mut tokens, mut next) = (Vec::new(), Some(0));
         while let Some(cursor) = next {
-            let filter = Filter { product: of.map(product), cursor, limit: 2, ..Filter::default() };
-            let page = cluster.ledger.holders_named(&filter, &names);
+            let page = cluster.ledger.holders(&Filter { cursor, ..filter.clone() });
             tokens.extend(page.items.iter().map(|holder| holder.seat.token.0));
             next = page.next;
         }

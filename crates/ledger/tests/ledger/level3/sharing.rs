@@ -56,7 +56,7 @@ fn capped(per: [Per; 2]) -> Cluster {
     rules[0].members.users.push("ann".into());
     rules[1].members.hosts.push("hpc".into());
     let (policy, mut cluster) = (Policy { rules: rules.into(), ..Policy::default() }, seats(20));
-    for command in policy.commands(0, &subject("ops")) {
+    for command in policy.commands(&Default::default(), 0, &subject("ops")) {
         cluster.apply(command).unwrap();
     }
     cluster

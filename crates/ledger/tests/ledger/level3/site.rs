@@ -20,7 +20,7 @@ impl Cluster {
 
     pub(crate) fn set_policy(&mut self, policy: &Policy) {
         let revision = self.ledger.stored_policy().map_or(0, |stored| stored.revision);
-        for command in policy.commands(revision, &subject("ops")) {
+        for command in policy.commands(&Default::default(), revision, &subject("ops")) {
             self.apply(command).unwrap();
         }
     }

@@ -38,7 +38,7 @@ impl Cluster {
             (effects.iter().map(rule).collect(), [("staff".into(), vec!["bob".into()])]);
         let policy = Policy { groups, rules, directory: directory.into(), ..Policy::default() };
         let revision = self.ledger.stored_policy().map_or(0, |stored| stored.revision);
-        let commands = policy.commands(revision, &subject("ops"));
+        let commands = policy.commands(&Default::default(), revision, &subject("ops"));
         commands.into_iter().fold(String::new(), |_, command| short(self.apply(command)))
     }
 

@@ -44,7 +44,7 @@ impl Cluster {
         let policy = Policy { rules: vec![rule], ..Policy::default() };
         let revision = self.ledger.stored_policy().map_or(0, |stored| stored.revision);
         let licenses = RuleLicenses::from([(0, vec![terms.license])]);
-        let commands = policy.commands_with(&licenses, revision, &subject("ops"));
+        let commands = policy.commands(&licenses, revision, &subject("ops"));
         commands.into_iter().fold(String::new(), |_, it| short(self.apply(it)))
     }
 
