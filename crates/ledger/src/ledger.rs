@@ -11,6 +11,7 @@ use crate::seats::requests::Request;
 use crate::seats::serve::Rechecks;
 use crate::state::State;
 use crate::state::codec::{self, CodecError};
+use crate::state::encoding::Pieces;
 use crate::state::index::Index;
 use crate::time::{ClusterTime, Stamp};
 use crate::usage::detail::Detail;
@@ -41,8 +42,8 @@ pub struct Still(pub(crate) State);
 
 impl Still {
     /// Encodes the view in chunks, which together equal the output of [`Ledger::snapshot`].
-    pub fn into_pieces(self) -> impl Iterator<Item = Vec<u8>> {
-        codec::snapshot_chunks(self.0)
+    pub fn into_pieces(self) -> Pieces {
+        Box::new(codec::snapshot_chunks(self.0))
     }
 }
 

@@ -3,25 +3,29 @@
 //!
 //! A snapshot can therefore be written from a clone while the ledger applies further entries.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The most entries in a leaf. The first change to a shared leaf copies up to this many.
 const LEAF_MAX: usize = 64;
 
+type Leaf<K, V> = Arc<Vec<(K, V)>>;
+
 /// A copy-on-write ordered map. Small leaves are not merged. Empty ones are removed, so there are
 /// never more leaves than entries.
 #[derive(Debug, Clone)]
 pub(crate) struct CowMap<K, V> {
-    /// Invariant: each leaf is sorted and not empty. Its key in this map is at most its lowest key,
-    /// and above all keys of the previous leaf.
-    leaves: BTreeMap<K, Arc<Vec<(K, V)>>>,
+    /// Invariant: each leaf is sorted and not empty. The key beside it is at most its lowest key,
+    /// and above all keys of the previous leaf. The key beside the first leaf is not used.
+    ///
+    /// This is not a `BTreeMap`, because that code would be compiled again for each of some 60
+    /// tables. Only adding or removing a whole leaf shifts the vector.
+    leaves: Vec<(K, Leaf<K, V>)>,
     len: usize,
 }
 
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> Self {
-        Self { leaves: BTreeMap::new(), len: 0 }
+        Self { leaves: Vec::new(), len: 0 }
     }
 }
 
@@ -31,56 +35,59 @@ impl<K, V> CowMap<K, V> {
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
-        self.leaves.values().flat_map(|leaf| leaf.iter()).map(|(key, value)| (key, value))
+        self.leaves.iter().flat_map(|(_, leaf)| leaf.iter()).map(|(key, value)| (key, value))
     }
 
     /// Returns all entries, one leaf at a time.
-    pub(crate) fn into_leaves(self) -> impl Iterator<Item = Arc<Vec<(K, V)>>> {
-        self.leaves.into_values()
+    pub(crate) fn into_leaves(self) -> impl Iterator<Item = Leaf<K, V>> {
+        self.leaves.into_iter().map(|(_, leaf)| leaf)
     }
 }
 
 impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
+    /// Returns the position of the leaf that `key` belongs in, or `None` if the map is empty.
+    fn leaf_position(&self, key: &K) -> Option<usize> {
+        let (_, later) = self.leaves.split_first()?;
+        Some(later.partition_point(|(lowest, _)| lowest <= key))
+    }
+
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        let (_, leaf) = self.leaves.range(..=key).next_back()?;
+        let (_, leaf) = &self.leaves[self.leaf_position(key)?];
         let index = search_leaf(leaf, key).ok()?;
         Some(&leaf[index].1)
     }
 
     /// Returns the entries with keys above `start`.
     pub(crate) fn after(&self, start: K) -> impl Iterator<Item = (&K, &V)> {
-        let first = self.leaves.range(..=&start).next_back().map_or(&start, |(key, _)| key).clone();
-        let entries = self.leaves.range(first..).flat_map(|(_, leaf)| leaf.iter());
+        let first = self.leaf_position(&start).unwrap_or(0);
+        let entries = self.leaves[first..].iter().flat_map(|(_, leaf)| leaf.iter());
         entries.skip_while(move |(key, _)| *key <= start).map(|(key, value)| (key, value))
     }
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let (_, leaf) = self.leaves.range_mut(..=key).next_back()?;
+        let position = self.leaf_position(key)?;
+        let (_, leaf) = &mut self.leaves[position];
         let index = search_leaf(leaf, key).ok()?;
         Some(&mut Arc::make_mut(leaf)[index].1)
     }
 
     /// Inserts an entry, and returns the value that it replaces.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        if let Some(first) = self.leaves.first_entry()
-            && key < *first.key()
-        {
-            let leaf = first.remove();
-            self.leaves.insert(key.clone(), leaf);
-        }
-        let Some((_, leaf)) = self.leaves.range_mut(..=&key).next_back() else {
+        let Some(position) = self.leaf_position(&key) else {
             self.begin_leaf(key, value);
             return None;
         };
-        let leaf = Arc::make_mut(leaf);
+        let is_last = position + 1 == self.leaves.len();
+        let leaf = Arc::make_mut(&mut self.leaves[position].1);
         match search_leaf(leaf, &key) {
             Ok(index) => return Some(std::mem::replace(&mut leaf[index].1, value)),
             // Start a new leaf instead of splitting, so that ascending inserts leave full leaves.
-            Err(LEAF_MAX) => self.begin_leaf(key, value),
+            // Elsewhere than at the end, descending inserts would each start a leaf.
+            Err(LEAF_MAX) if is_last => self.begin_leaf(key, value),
             Err(_) if leaf.len() == LEAF_MAX => {
                 let upper = leaf.split_off(LEAF_MAX / 2);
                 leaf.shrink_to_fit();
-                self.leaves.insert(upper[0].0.clone(), Arc::new(upper));
+                self.leaves.insert(position + 1, (upper[0].0.clone(), Arc::new(upper)));
                 self.insert(key, value);
             }
             Err(index) => {
@@ -94,7 +101,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 
     /// Appends an entry. Returns `false` and changes nothing unless `key` is above all other keys.
     pub(crate) fn push(&mut self, key: K, value: V) -> bool {
-        match self.leaves.values_mut().next_back() {
+        match self.leaves.last_mut().map(|(_, leaf)| leaf) {
             Some(leaf) if leaf.last().is_some_and(|(last, _)| *last >= key) => return false,
             Some(leaf) if leaf.len() < LEAF_MAX => {
                 let leaf = Arc::make_mut(leaf);
@@ -107,20 +114,21 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         true
     }
 
+    /// Appends a leaf with one entry, whose key must be above all other keys.
     fn begin_leaf(&mut self, key: K, value: V) {
-        self.leaves.insert(key.clone(), Arc::new(vec![(key, value)]));
+        self.leaves.push((key.clone(), Arc::new(vec![(key, value)])));
         self.len += 1;
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        let (leaf_key, leaf) = self.leaves.range_mut(..=key).next_back()?;
+        let position = self.leaf_position(key)?;
+        let (_, leaf) = &mut self.leaves[position];
         let index = search_leaf(leaf, key).ok()?;
         let leaf = Arc::make_mut(leaf);
         let (_, value) = leaf.remove(index);
         self.len -= 1;
         if leaf.is_empty() {
-            let leaf_key = leaf_key.clone();
-            self.leaves.remove(&leaf_key);
+            self.leaves.remove(position);
         } else if leaf.len() < leaf.capacity() / 4 {
             leaf.shrink_to(2 * leaf.len());
         }
@@ -190,7 +198,7 @@ mod tests {
         assert_eq!(leaves.len(), model.len());
         assert!(leaves.iter().eq(model), "{leaves:?}");
         assert!(leaves.iter().rev().eq(model.iter().rev()), "{leaves:?}");
-        let sizes = leaves.leaves.values().map(|leaf| leaf.len());
+        let sizes = leaves.leaves.iter().map(|(_, leaf)| leaf.len());
         assert!(sizes.clone().all(|size| (1..=LEAF_MAX).contains(&size)), "{leaves:?}");
     }
 
@@ -233,6 +241,16 @@ mod tests {
                 assert!(leaves.into_iter().eq(model));
             }
         }
+    }
+
+    /// Clients choose lease ids, and each new leaf shifts the leaves after it.
+    #[test]
+    fn descending_inserts_above_a_full_leaf_do_not_start_a_leaf_each() {
+        let (mut map, full) = (CowMap::default(), LEAF_MAX as u16);
+        for key in (0..full).chain((full..KEYS).rev()) {
+            assert_eq!(map.insert(key, ()), None);
+        }
+        assert!(map.leaves.len() <= 2 * map.len() / LEAF_MAX + 1, "{map:?}");
     }
 
     /// Equal maps that were built in different orders have different leaves.

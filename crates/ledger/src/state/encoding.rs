@@ -4,6 +4,9 @@ use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
+/// An encoding in chunks. It is boxed, so that the code that reads it is compiled only once.
+pub(crate) type Pieces = Box<dyn Iterator<Item = Vec<u8>> + Send + Sync>;
+
 /// Appends the encoding of `value` to `bytes`.
 pub(crate) fn encode(bytes: Vec<u8>, value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, bytes)

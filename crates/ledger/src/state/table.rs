@@ -11,7 +11,7 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::state::cow_map::CowMap;
-use crate::state::encoding::{self, encode};
+use crate::state::encoding::{self, Pieces, encode};
 use crate::state::interner::Interner;
 
 /// A sum of hashes: four lanes of 64 bits, each added without carry into the next.
@@ -128,10 +128,14 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize, const KIND: u8> Table<K, 
 
     /// Encodes the table in chunks of a few entries. Each chunk's entries are freed once they are
     /// encoded, unless another copy of the table shares them.
-    pub(crate) fn into_pieces(self) -> impl Iterator<Item = Vec<u8>> {
+    pub(crate) fn into_pieces(self) -> Pieces
+    where
+        K: Send + Sync + 'static,
+        V: Send + Sync + 'static,
+    {
         let length = encode(Vec::new(), &self.len());
-        let leaves = self.entries.into_leaves();
-        iter::once(length).chain(leaves.map(|leaf| leaf.iter().fold(Vec::new(), encode)))
+        let leaves = self.entries.into_leaves().map(|leaf| leaf.iter().fold(Vec::new(), encode));
+        Box::new(iter::once(length).chain(leaves))
     }
 
     pub(crate) fn into_values(self) -> impl Iterator<Item = V> {

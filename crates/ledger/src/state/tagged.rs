@@ -69,12 +69,9 @@ macro_rules! tables {
             }
 
             pub(crate) fn into_pieces(self) -> impl Iterator<Item = Vec<u8>> {
-                // Boxed, because a chain of all tables exceeds the compiler's recursion limit.
-                [$({
-                    let used = Some(self.$name).filter(|table| table.len() > 0).into_iter();
-                    let pieces = used.flat_map(|it| iter::once(vec![$tag]).chain(it.into_pieces()));
-                    Box::new(pieces) as Box<dyn Iterator<Item = Vec<u8>> + Send + Sync>
-                }),*].into_iter().flatten()
+                let tables = [$(($tag, self.$name.len(), self.$name.into_pieces())),*];
+                let used = tables.into_iter().filter(|(_, rows, _)| *rows > 0);
+                used.flat_map(|(tag, _, pieces)| iter::once(vec![tag]).chain(pieces))
             }
 
             /// Decodes the rest of a snapshot. It accepts only the canonical encoding.
