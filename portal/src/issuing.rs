@@ -63,8 +63,6 @@ pub(crate) struct ActivationInput {
 
 impl Portal {
     /// Activates a ticket for whoever knows its code.
-    ///
-    /// Release 0.1.1 takes no bundle here. Each of its calls gets the next license of a suite.
     async fn redeem(
         &self,
         client: Client,
@@ -90,13 +88,14 @@ impl Portal {
         let mut site = tx.bind(&ticket, &request, &body.other_ids, true).await?;
         site.root_key = tx.key_under(root).await?;
         tx.record_contact(&[site.id]).await?;
-        let activated = if takes_bundle || site.kind.is_local() {
-            tx.license_file(&site, Some(&request), false).await?
-        } else {
-            let issued = tx.issue_all(&site, Some(&request), false).await?;
-            let next = issued.iter().find(|it| it.is_awaited).or(issued.first());
-            Activated { license: next.ok_or_else(|| ticket.ended())?.package.clone() }
-        };
+        let activated = tx.license_file(&site, Some(&request), false).await?;
+        if !takes_bundle
+            && !site.kind.is_local()
+            && license::bundle::split(&activated.license.0).is_ok_and(|it| it.len() > 1)
+        {
+            let why = "This ticket has several products. Upgrade trine to 0.1.5 or later.";
+            return Err(Error::Conflict(why.into()));
+        }
         // A license leaves the portal only after it is on record.
         tx.commit().await?;
         Ok(activated)

@@ -66,7 +66,7 @@ impl Portal {
     ) -> Result<(), Undelivered> {
         let Claimed { uid, recipient, title, content, .. } = message;
         if let Some((url, secrets)) = receiver {
-            return webhook::post(url, secrets, uid, self.now().0 / 1_000, content).await;
+            return webhook::post(url, secrets, (uid, self.now().0 / 1_000), content, false).await;
         }
         let mailer = self.mailer.as_ref().expect("mail is due only with a mail server");
         mailer.smtp.send(uid, recipient.as_deref().unwrap_or_default(), title, content).await

@@ -16,9 +16,7 @@ use serde::de::DeserializeOwned;
 use url::{Host, Position, Url};
 
 use crate::proxy::Proxy;
-use crate::{
-    Activate, Activated, CheckIn, Contact, Deactivate, OfferPage, Offers, Preview, Roots, Uploaded,
-};
+use crate::{Activate, Activated, CheckIn, Contact, Deactivate, Offers, Preview, Roots, Uploaded};
 
 const ROUTES: &str = "/site/v1/";
 const REDIRECTS_MAX: usize = 5;
@@ -30,6 +28,7 @@ const PAGES_MAX: usize = 1_000;
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 const TRY_LATER: &str = "try again later; installed licenses are not affected";
+const UPGRADE: &str = "who must upgrade the portal if it is older than 0.1.5";
 
 /// A vendor's portal. Every call is safe to repeat.
 #[derive(Debug)]
@@ -50,29 +49,10 @@ struct Target {
     proxy: Option<Proxy>,
 }
 
-/// A failed request.
-struct SendError {
-    failure: Failure,
-    /// The reply's HTTP status, if it is a client error without a message from the portal.
-    bare_status: Option<u16>,
-}
-
-impl From<Failure> for SendError {
-    fn from(failure: Failure) -> Self {
-        Self { failure, bare_status: None }
-    }
-}
-
 impl Portal {
     /// `ca` holds PEM certificates that replace the system's. Plain HTTP is accepted only
-    /// on loopback.
-    pub fn new(address: &str, ca: Option<&str>) -> Result<Self, Failure> {
-        Self::through(address, ca, None)
-    }
-
-    /// Like [`new`](Self::new). `proxy` replaces `HTTPS_PROXY`.
-    #[doc(hidden)]
-    pub fn through(address: &str, ca: Option<&str>, proxy: Option<Proxy>) -> Result<Self, Failure> {
+    /// on loopback. `proxy` replaces `HTTPS_PROXY`.
+    pub fn new(address: &str, ca: Option<&str>, proxy: Option<Proxy>) -> Result<Self, Failure> {
         let url = parse(address).map_err(invalid_address)?;
         let target = Target::new(url, ca, proxy.as_ref())?;
         Ok(Self {
@@ -84,63 +64,42 @@ impl Portal {
     }
 
     /// The new address, if a call has followed a permanent redirect and succeeded there.
-    #[doc(hidden)]
     pub fn moved_to(&self) -> Option<String> {
         Some(normal(&self.target().url)).filter(|url| *url != self.url)
     }
 
     /// Its present address, and the CA that was given.
-    #[doc(hidden)]
     pub fn settings(&self) -> (String, Option<&str>) {
         (normal(&self.target().url), self.ca.as_deref())
     }
 
     /// The normal form of a portal's address.
-    #[doc(hidden)]
     pub fn address(address: &str) -> Result<String, Failure> {
         Ok(normal(&parse(address).map_err(invalid_address)?))
     }
 
-    /// The vendor's root file.
-    pub async fn vendor_root(&self) -> Result<Vec<u8>, Failure> {
-        self.send(self.request(Method::GET, "vendor.root")).await
-    }
-
     /// The vendor's root files, including those that it has replaced. Never empty; newest last.
-    #[doc(hidden)]
     pub async fn vendor_roots(&self) -> Result<Vec<Vec<u8>>, Failure> {
-        match self.call_if_known::<Roots>(self.request(Method::GET, "roots"), &[401, 404]).await? {
-            Some(Roots { roots }) if !roots.is_empty() => {
-                Ok(roots.into_iter().map(|file| file.0).collect())
-            }
-            // Release 0.1.2 lacks the route, and shows its login page. A portal without a key says
-            // so on the other route.
-            _ => Ok(vec![self.vendor_root().await?]),
+        let Roots { roots } = self.call(self.request(Method::GET, "roots")).await?;
+        if roots.is_empty() {
+            // A portal without a key says so on this route.
+            return Ok(vec![self.send(self.request(Method::GET, "vendor.root")).await?]);
         }
-    }
-
-    /// Redeems a ticket.
-    pub async fn activate(&self, activate: &Activate) -> Result<Activated, Failure> {
-        self.call(self.post("activate").json(activate)).await
+        Ok(roots.into_iter().map(|file| file.0).collect())
     }
 
     /// Redeems a ticket for all its products, under the root with this fingerprint. The license
     /// is one package or a bundle.
-    #[doc(hidden)]
-    pub async fn activate_all(&self, body: &Activate, root: &str) -> Result<Activated, Failure> {
+    pub async fn activate(&self, body: &Activate, root: &str) -> Result<Activated, Failure> {
         self.call(self.post(&format!("activate?bundle=true&root={root}")).json(body)).await
     }
 
-    /// What [`activate_all`](Self::activate_all) would issue. Empty from a portal of release 0.1.3.
-    #[doc(hidden)]
+    /// What [`activate`](Self::activate) would issue.
     pub async fn preview(&self, body: &Activate, root: &str) -> Result<Preview, Failure> {
-        let request = self.post(&format!("preview?root={root}")).json(body);
-        // An older portal answers an unknown route with its login page, or with its check of forms.
-        Ok(self.call_if_known::<Preview>(request, &[401, 403, 404]).await?.unwrap_or_default())
+        self.call(self.post(&format!("preview?root={root}")).json(body)).await
     }
 
     /// Posts a machine's request to `activate` or `trial`, with these further fields.
-    #[doc(hidden)]
     pub async fn activate_machine(
         &self,
         route: &str,
@@ -153,30 +112,22 @@ impl Portal {
     }
 
     /// Gives up a cluster's ticket. The offers are revocations under this root.
-    #[doc(hidden)]
     pub async fn deactivate(&self, body: &Deactivate, root: &str) -> Result<Offers, Failure> {
         self.call(self.post(&format!("deactivate?root={root}")).json(body)).await
     }
 
     /// Reports a machine's node-locked licenses, and fetches their current revisions.
-    #[doc(hidden)]
     pub async fn check_in(&self, check_in: &CheckIn) -> Result<Activated, Failure> {
         self.call(self.post("check-in").json(check_in)).await
     }
 
-    /// Fetches the cluster's current licenses.
-    pub async fn sync(&self, contact: &Contact) -> Result<Offers, Failure> {
-        Ok(Offers { licenses: self.sync_under(contact, "").await?.licenses })
-    }
-
-    /// All pages of the same, signed under the root with this fingerprint if the portal can.
-    #[doc(hidden)]
-    pub async fn sync_under(&self, contact: &Contact, root: &str) -> Result<OfferPage, Failure> {
-        let (mut all, mut after) = (OfferPage::default(), String::new());
-        // A portal of release 0.1.1 ignores `after` and sends all.
+    /// Fetches all of the cluster's current licenses, signed under the root with this fingerprint
+    /// if the portal can.
+    pub async fn sync(&self, contact: &Contact, root: &str) -> Result<Offers, Failure> {
+        let (mut all, mut after) = (Offers::default(), String::new());
         for _ in 0..PAGES_MAX {
             let route = format!("sync?root={root}&after={after}");
-            let page: OfferPage = self.call(self.post(&route).json(contact)).await?;
+            let page: Offers = self.call(self.post(&route).json(contact)).await?;
             all.added.extend(page.added.into_iter().take(page.licenses.len()));
             all.replaced.extend(page.replaced.into_iter().take(page.licenses.len()));
             all.refill_below.extend(page.refill_below.into_iter().take(page.licenses.len()));
@@ -195,7 +146,6 @@ impl Portal {
     }
 
     /// Asks for an automatic refill. True if the next sync brings one.
-    #[doc(hidden)]
     pub async fn refill(&self, stock: &crate::LowStock) -> Result<bool, Failure> {
         self.call(self.post("refill").json(stock)).await
     }
@@ -223,40 +173,20 @@ impl Portal {
         &self,
         request: RequestBuilder,
     ) -> Result<T, Failure> {
-        self.decode(&self.send(request).await?)
-    }
-
-    /// Returns `None` if the portal lacks the route: its reply has one of `statuses` and no message.
-    async fn call_if_known<T: DeserializeOwned>(
-        &self,
-        request: RequestBuilder,
-        statuses: &[u16],
-    ) -> Result<Option<T>, Failure> {
-        match self.try_send(request).await {
-            Ok(reply) => self.decode(&reply).map(Some),
-            Err(error) if error.bare_status.is_some_and(|it| statuses.contains(&it)) => Ok(None),
-            Err(error) => Err(error.failure),
-        }
-    }
-
-    fn decode<T: DeserializeOwned>(&self, reply: &[u8]) -> Result<T, Failure> {
-        serde_json::from_slice(reply).map_err(|_| self.invalid_reply("unexpected content"))
-    }
-
-    async fn send(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
-        self.try_send(request).await.map_err(|error| error.failure)
+        let reply = self.send(request).await?;
+        serde_json::from_slice(&reply).map_err(|_| self.invalid_reply("unexpected content"))
     }
 
     /// Boxed, or each crate that awaits it would compile its own copy.
-    fn try_send(
+    fn send(
         &self,
         request: RequestBuilder,
-    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, SendError>> + Send + '_>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + Send + '_>> {
         Box::pin(self.follow_redirects(request))
     }
 
     /// Keeps the method and body, which reqwest would drop for 301 and 302.
-    async fn follow_redirects(&self, request: RequestBuilder) -> Result<Vec<u8>, SendError> {
+    async fn follow_redirects(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
         let request = request.build().map_err(|error| self.invalid_reply(cause(&error)))?;
         let path = request.url().path();
         let route = &path[path.rfind(ROUTES).unwrap_or(0)..];
@@ -295,22 +225,22 @@ impl Portal {
                 moved = Some(target.clone());
             }
         }
-        Err(self.invalid_reply(format_args!("it redirects more than {REDIRECTS_MAX} times")).into())
+        Err(self.invalid_reply(format_args!("it redirects more than {REDIRECTS_MAX} times")))
     }
 
     /// The body of a successful reply.
-    async fn read(&self, target: &Target, mut response: Response) -> Result<Vec<u8>, SendError> {
+    async fn read(&self, target: &Target, mut response: Response) -> Result<Vec<u8>, Failure> {
         #[derive(Deserialize)]
         struct Problem {
             message: String,
-            /// Release 0.1.2 sends none.
+            /// A gateway in front of the portal sends none.
             code: Option<String>,
         }
         let (status, mut body) = (response.status(), Vec::new());
         while let Some(chunk) = response.chunk().await.map_err(|it| target.not_reached(&it))? {
             body.extend_from_slice(&chunk);
             if body.len() > REPLY_BYTES_MAX {
-                return Err(self.invalid_reply("the reply is larger than 12 MiB").into());
+                return Err(self.invalid_reply("the reply is larger than 12 MiB"));
             }
         }
         if status.is_success() {
@@ -323,17 +253,20 @@ impl Portal {
         });
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             let why = message.unwrap_or_else(|| format!("HTTP {status}"));
-            return Err(target.unavailable(why).next(TRY_LATER).into());
+            return Err(target.unavailable(why).next(TRY_LATER));
         }
-        let bare_status = message.is_none().then_some(status.as_u16());
-        let failure = match message {
-            Some(why) => Failure::refused("PORTAL_REFUSED", why).during("the portal refused"),
-            None if matches!(status.as_u16(), 403 | 407 | 413) => self
-                .invalid_reply(format_args!("HTTP {status}"))
-                .next("a firewall or proxy may have blocked the request; check the address, then tell the vendor"),
-            None => self.invalid_reply(format_args!("HTTP {status}")),
-        };
-        Err(SendError { failure, bare_status })
+        if let Some(why) = message {
+            return Err(Failure::refused("PORTAL_REFUSED", why).during("the portal refused"));
+        }
+        let failure = self.invalid_reply(format_args!("HTTP {status}"));
+        // A portal answers an unknown route with its login page, or with its check of forms.
+        Err(match status.as_u16() {
+            401 | 404 => failure.next(format!("check the address with the vendor, {UPGRADE}")),
+            403 | 407 | 413 => failure.next(format!(
+                "a firewall or proxy may have blocked the request; check the address, then tell the vendor, {UPGRADE}"
+            )),
+            _ => failure,
+        })
     }
 
     fn target(&self) -> MutexGuard<'_, Target> {
@@ -501,6 +434,22 @@ mod tests {
         ] {
             assert!(follow(from, location).is_err(), "{location}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_portal_without_a_route_must_be_upgraded() {
+        use std::io::{BufRead as _, BufReader, Write as _};
+
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("http://{}", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().map(Result::unwrap).find(String::is_empty).unwrap();
+            stream.write_all(b"HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n").unwrap();
+        });
+        let failure = Portal::new(&address, None, None).unwrap().vendor_roots().await.unwrap_err();
+        assert!(failure.to_string().contains(UPGRADE), "{failure}");
+        server.join().unwrap();
     }
 
     #[test]

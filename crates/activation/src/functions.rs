@@ -7,32 +7,36 @@ use sha2::{Digest, Sha256};
 use crate::{File, Portal};
 
 /// The limit of a remote function's input, and of its output.
-#[doc(hidden)]
 pub const FUNCTION_BYTES_MAX: usize = 1 << 20;
 
 /// The body of `POST /site/v1/functions/challenge`.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FunctionName {
+    /// The product that has the function.
     pub product: String,
+    /// The function's name.
     pub function: String,
 }
 
 /// Allows one call, for a short time.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Challenge {
+    /// A random value that is valid for one call.
     pub challenge: String,
 }
 
 /// The body of `POST /site/v1/functions/call`.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FunctionCall {
+    /// The product that has the function.
     pub product: String,
+    /// The function's name.
     pub function: String,
+    /// A random value that is valid for one call.
     pub challenge: String,
+    /// The function's argument.
     pub input: File,
+    /// The seat's proof, for the call's nonce.
     pub proof: File,
 }
 
@@ -46,22 +50,22 @@ impl FunctionCall {
 }
 
 /// How a function ended.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FunctionResult {
+    /// What the function returned.
     Output(File),
+    /// Why the function failed.
     Failure(String),
 }
 
 impl Portal {
-    #[doc(hidden)]
+    /// Asks for the challenge that the next call must answer.
     pub async fn challenge(&self, name: &FunctionName) -> Result<Challenge, Failure> {
         self.call(self.post("functions/challenge").json(name)).await
     }
 
     /// Cannot be repeated with the same challenge.
-    #[doc(hidden)]
     pub async fn call_function(&self, call: &FunctionCall) -> Result<FunctionResult, Failure> {
         self.call(self.post("functions/call").json(call)).await
     }

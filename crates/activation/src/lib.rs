@@ -9,12 +9,9 @@ mod client;
 mod functions;
 mod period;
 mod protocol;
-#[doc(hidden)]
 pub mod proxy;
 
-#[doc(hidden)]
-pub use client::sign_in;
-pub use client::{Portal, printable};
+pub use client::{Portal, printable, sign_in};
 pub use functions::*;
 pub use period::periods;
 pub use protocol::*;

@@ -33,7 +33,6 @@ impl<'de> Deserialize<'de> for File {
 }
 
 /// The reply to `GET /site/v1/roots`.
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Roots {
     /// The vendor's root files, including those that it has replaced.
@@ -58,7 +57,6 @@ pub struct Activated {
 }
 
 /// The reply to an [`Activate`] at `POST /site/v1/preview`, which redeems nothing.
-#[doc(hidden)]
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Preview {
@@ -68,7 +66,6 @@ pub struct Preview {
 
 /// The body of `POST /site/v1/check-in`. The reply is an [`Activated`] with a machine's answer.
 /// A machine also sends these fields with an [`Activate`].
-#[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CheckIn {
     /// The file from `trine local request`.
@@ -88,7 +85,6 @@ pub struct CheckIn {
 }
 
 /// The body of `POST /site/v1/refill`. The reply is `true` if the license is due more than it has.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct LowStock {
     /// A signed report on the last second. Unlike a receipt, it shows that the request is new.
@@ -100,7 +96,6 @@ pub struct LowStock {
 }
 
 /// The body of `POST /site/v1/deactivate`.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct Deactivate {
     /// The ticket's code.
@@ -122,19 +117,11 @@ pub struct Contact {
     pub request: Option<File>,
 }
 
-/// The reply to a [`Contact`].
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Offers {
-    /// One for each ticket that the cluster has activated.
-    pub licenses: Vec<Offer>,
-}
-
-/// The reply to a [`Contact`] as it is sent. With the query `after`, the portal sends one page.
-#[doc(hidden)]
+/// The reply to a [`Contact`] or a [`Deactivate`]. With the query `after`, the portal sends one page.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct OfferPage {
-    /// All tickets of a product are on the same page.
+pub struct Offers {
+    /// One for each license that the cluster has activated. All of a product are on the same page.
     pub licenses: Vec<Offer>,
     /// The `after` of the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -8,10 +8,10 @@ use std::path::Path;
 
 use common::failure::Failure;
 use common::files;
+use input::sheet::{self, Row, rows};
 use license::device::DeviceId;
 
 use self::length::Length;
-#[doc(hidden)]
 pub use self::notation::{Dump, Notation, check_plausible};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
@@ -48,7 +48,6 @@ pub struct IdList {
 }
 
 /// How to read a list.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Reader<'a> {
     /// A header name or a number from 1.
@@ -57,16 +56,6 @@ pub struct Reader<'a> {
     pub notation: Notation,
     /// Accepts ids that are implausible or differ in length.
     pub accept_unusual: bool,
-}
-
-/// A row of a CSV file.
-#[doc(hidden)]
-#[non_exhaustive]
-pub struct Row {
-    /// Its first line, from 1.
-    pub line: usize,
-    /// Its cells, trimmed.
-    pub cells: Vec<String>,
 }
 
 /// Where the ids are.
@@ -82,27 +71,19 @@ pub fn parse(text: &str) -> Result<DeviceId, String> {
     Notation::default().parse(text)
 }
 
-/// Reads a CSV file or a plain list. `column` is a header name or a number from 1.
-///
-/// # Errors
-/// The message names every invalid row.
-pub fn read(path: &Path, column: Option<&str>) -> Result<IdList, Failure> {
-    Reader { column, ..Reader::default() }.read(path)
-}
-
 impl Reader<'_> {
-    /// Like [`read`].
+    /// Reads a CSV file or a plain list.
+    ///
+    /// # Errors
+    /// The message names every invalid row.
     pub fn read(self, path: &Path) -> Result<IdList, Failure> {
-        let text = files::read_text("id list", path, FILE_BYTES_MAX)?;
-        from_text(&text, self).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
+        let bytes = files::read_raw("id list", path, FILE_BYTES_MAX)?;
+        from_bytes(&bytes, self).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
     }
 }
 
-fn from_text(text: &str, reader: Reader<'_>) -> Result<IdList, String> {
-    if text.contains('\0') {
-        return Err("it is not a text file; save the sheet as CSV".into());
-    }
-    let mut text = text.replace("\r\n", "\n").replace('\r', "\n").replace(input::BOM, "");
+fn from_bytes(bytes: &[u8], reader: Reader<'_>) -> Result<IdList, String> {
+    let mut text = sheet::decode(bytes).map_err(|error| error.to_string())?.text;
     let head: Vec<_> =
         text.lines().filter(|it| !it.is_empty() && !it.starts_with("# ")).take(HEAD_ROWS).collect();
     let spaced =
@@ -118,10 +99,10 @@ fn from_text(text: &str, reader: Reader<'_>) -> Result<IdList, String> {
         text = text.lines().map(cells).collect();
     }
     let split_rows = |delimiter: &u8| {
-        rows(&text, *delimiter).take(HEAD_ROWS).filter(|row| row.cells.len() > 1).count()
+        rows(&text, *delimiter).flatten().take(HEAD_ROWS).filter(|row| row.cells.len() > 1).count()
     };
     let delimiter = b"|,;\t".iter().copied().max_by_key(split_rows).unwrap_or(b',');
-    let start: Vec<_> = rows(&text, delimiter).take(2 * HEAD_ROWS).collect();
+    let start: Vec<_> = rows(&text, delimiter).flatten().take(2 * HEAD_ROWS).collect();
     let layout = Layout::find(&start[..start.len().min(HEAD_ROWS)], reader.column)?;
     if let (None, Some(header)) = (reader.column, layout.rows_skipped.checked_sub(1)) {
         check_guess(layout.column, &start[header], &start[header + 1..])?;
@@ -133,10 +114,11 @@ fn from_text(text: &str, reader: Reader<'_>) -> Result<IdList, String> {
     let (mut lengths, mut unusual) = (Vec::new(), Vec::new());
     let (mut rounded, mut precision_kept) = (Vec::new(), false);
     for (index, row) in rows(&text, delimiter).skip(layout.rows_skipped).enumerate() {
+        let row = row.map_err(|error| error.to_string())?;
         if index == ROWS_MAX {
             return Err(format!("it has more than {ROWS_MAX} rows; split it"));
         }
-        let cell = row.cell(layout.column);
+        let cell = text_at(&row, layout.column);
         if layout.header.as_deref() == Some(cell) {
             continue;
         }
@@ -184,7 +166,7 @@ fn from_text(text: &str, reader: Reader<'_>) -> Result<IdList, String> {
 
 /// Refuses a column that was chosen by its name, but may hold something other than the ids.
 fn check_guess(column: usize, header: &Row, rows: &[Row]) -> Result<(), String> {
-    let cells = |column| rows.iter().map(move |row| row.cell(column));
+    let cells = |column| rows.iter().map(move |row| text_at(row, column));
     let is_mostly = |column, holds: &dyn Fn(&str) -> bool| {
         2 * cells(column).filter(|cell| holds(cell)).count() > rows.len()
     };
@@ -192,7 +174,7 @@ fn check_guess(column: usize, header: &Row, rows: &[Row]) -> Result<(), String> 
     if header.width() == 1 || is_mostly(column, &|cell| cell.starts_with("0x")) {
         return Ok(());
     }
-    let name = header.cell(column);
+    let name = text_at(header, column);
     if is_mostly(column, &|cell| cell.len() < CHIP_ID_DIGITS_MIN && cell.parse::<u32>().is_ok()) {
         return Err(format!("{name:?} may hold row numbers; name the ids' column with --column"));
     }
@@ -203,7 +185,7 @@ fn check_guess(column: usize, header: &Row, rows: &[Row]) -> Result<(), String> 
     };
     let rival = (0..header.width()).find(|other| *other != column && is_mostly(*other, &is_rival));
     match rival.filter(|_| KEY_NAMES.contains(&&*simplified(name))) {
-        Some(other) => Err(ambiguous(name, header.cell(other))),
+        Some(other) => Err(ambiguous(name, text_at(header, other))),
         None => Ok(()),
     }
 }
@@ -235,7 +217,7 @@ impl Layout {
         let number = wanted.and_then(|wanted| wanted.parse::<usize>().ok()?.checked_sub(1));
         let name = wanted.filter(|_| number.is_none());
         let is_header = |row: &Row, column: usize| {
-            let cell = simplified(row.cell(column));
+            let cell = simplified(text_at(row, column));
             number.is_none_or(|number| number == column)
                 && name.map_or(ID_NAMES.contains(&&*cell), |name| cell == simplified(name))
         };
@@ -243,12 +225,12 @@ impl Layout {
             let mut columns = (0..row.width()).filter(|column| is_header(row, *column));
             let Some(column) = columns.next() else { continue };
             if let Some(other) = columns.next() {
-                return Err(ambiguous(row.cell(column), row.cell(other)));
+                return Err(ambiguous(text_at(row, column), text_at(row, other)));
             }
-            if let Some(above) = head[..index].iter().find(|row| is_id(row.cell(column))) {
+            if let Some(above) = head[..index].iter().find(|row| is_id(text_at(row, column))) {
                 return Err(format!("line {} may be an id, but is above the header", above.line));
             }
-            let header = Some(row.cell(column).to_owned());
+            let header = Some(text_at(row, column).to_owned());
             return Ok(Self { column, width: row.cells.len(), header, rows_skipped: index + 1 });
         }
         match (name, number) {
@@ -267,10 +249,10 @@ impl Layout {
         // An unclosed quote makes one cell of all later rows.
         let lines = row.cells.iter().flat_map(|cell| cell.lines().skip(1));
         let mut cells = lines.filter_map(|line| line.split([',', ';', '\t', '|']).nth(self.column));
-        if cells.any(|cell| cell.len() == row.cell(self.column).len() && is_id(cell)) {
+        if cells.any(|cell| cell.len() == text_at(row, self.column).len() && is_id(cell)) {
             return Err("a quoted cell contains later rows; close its quote".into());
         }
-        match row.cell(self.column) {
+        match text_at(row, self.column) {
             "" => Err("the id is missing".into()),
             cell if row.line == 1 && !is_id(cell) => notation
                 .parse(cell)
@@ -280,34 +262,10 @@ impl Layout {
     }
 }
 
-impl Row {
-    /// Without the `'…` or `="…"` that marks text in a spreadsheet.
-    fn cell(&self, column: usize) -> &str {
-        let cell = self.cells.get(column).map_or("", String::as_str);
-        cell.strip_prefix("=\"").unwrap_or(cell).trim_matches(['"', '\''])
-    }
-
-    /// Without trailing empty cells.
-    fn width(&self) -> usize {
-        self.cells.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)
-    }
-}
-
-/// The rows that are neither empty nor comments.
-#[doc(hidden)]
-pub fn rows(text: &str, delimiter: u8) -> impl Iterator<Item = Row> {
-    let mut reader = csv::ReaderBuilder::new();
-    reader.delimiter(delimiter).has_headers(false).flexible(true);
-    reader.from_reader(text.as_bytes()).into_records().filter_map(move |record| {
-        let record = record.expect("flexible records of UTF-8 in memory always parse");
-        let start = record.position().expect("the reader sets positions");
-        // The position is before any empty lines.
-        let empty = text.bytes().skip(start.byte() as usize).take_while(|byte| *byte == b'\n');
-        let cells = record.iter().map(|cell| cell.trim().to_owned()).collect();
-        let row = Row { line: start.line() as usize + empty.count(), cells };
-        let is_comment = ["# ", "sep="].iter().any(|mark| row.cell(0).starts_with(mark));
-        (row.width() > usize::from(is_comment)).then_some(row)
-    })
+/// A cell without the `'…` or `="…"` that marks text in a spreadsheet.
+fn text_at(row: &Row, column: usize) -> &str {
+    let cell = row.cells.get(column).map_or("", String::as_str);
+    cell.strip_prefix("=\"").unwrap_or(cell).trim_matches(['"', '\''])
 }
 
 fn simplified(name: &str) -> String {
@@ -324,7 +282,7 @@ mod tests {
     use super::*;
 
     fn from_text(text: &str, column: Option<&str>) -> Result<IdList, String> {
-        super::from_text(text, Reader { column, ..Reader::default() })
+        from_bytes(text.as_bytes(), Reader { column, ..Reader::default() })
     }
 
     #[test]
@@ -364,7 +322,7 @@ mod tests {
             let message = from_text(&text, None).expect_err(odd);
             assert!(message.contains("rows to correct: 1\n  line 2:"), "{message}");
             let reader = Reader { accept_unusual: true, ..Reader::default() };
-            assert_eq!(super::from_text(&text, reader).unwrap().ids.len(), 3);
+            assert_eq!(from_bytes(text.as_bytes(), reader).unwrap().ids.len(), 3);
         }
         assert!(from_text("0xa4cf12000001\n0xa4cf12000002\n0xa4cf12\n", None).is_err());
     }
@@ -393,6 +351,13 @@ mod tests {
             let ids = from_text(text, column).expect(text).ids;
             assert_eq!(ids, ["a1", "b2"].map(|id| parse(id).unwrap()), "{text}");
         }
+    }
+
+    #[test]
+    fn a_column_is_found_by_its_name_in_windows_1252() {
+        let saved = b"sep=;\r\nPr\xfcfer;Ger\xe4t\r\nM\xfcller;a1\xa0\r\n;\r\n";
+        let list = from_bytes(saved, Reader { column: Some("Gerät"), ..Reader::default() });
+        assert_eq!(list.unwrap().ids, [parse("a1").unwrap()]);
     }
 
     #[test]

@@ -106,7 +106,6 @@ impl Issuer {
     }
 
     /// Refuses ids that were counted before.
-    #[doc(hidden)]
     pub fn new_only(self, new_only: bool) -> Self {
         Self { new_only, ..self }
     }

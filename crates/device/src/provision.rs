@@ -60,7 +60,6 @@ impl Programmer {
     }
 
     /// Converts the ids that it reads.
-    #[doc(hidden)]
     pub fn notation(self, notation: Notation) -> Result<Self, Failure> {
         if notation.dump == Some(Dump::Words) && self.commands.read_id.uses("{file}") {
             return Err(Failure::usage("the id is read as bytes into {file}; omit --id-dump"));

@@ -44,15 +44,15 @@ pub fn to_binary(file: &[u8]) -> Result<Cow<'_, [u8]>, ArmorError> {
     if matches!(file, [b'T', b'R', b'I', b'N', b'E', _, _, 0, ..]) {
         return Ok(Cow::Borrowed(file));
     }
-    let text = compact(&to_utf8(file));
-    let end = compact(END.as_bytes());
+    let text = compact(&String::from_utf8_lossy(&to_utf8(file)));
+    let end = compact(END);
     let mut found = None;
-    for block in text.split(&compact(BEGIN.as_bytes())).skip(1) {
+    for block in text.split(&compact(BEGIN)).skip(1) {
         let (block, _) = block.split_once(&end).ok_or(ArmorError::Incomplete)?;
         // In an empty block, the dashes of the two lines have become one.
         let empty = || block.bytes().all(|it| it.is_ascii_uppercase()).then_some((block, ""));
         let (_label, body) = block.split_once('-').or_else(empty).ok_or(ArmorError::Damaged)?;
-        let bytes = STANDARD_NO_PAD.decode(body.trim_end_matches('='));
+        let bytes = STANDARD_NO_PAD.decode(body.replace('-', "").trim_end_matches('='));
         let bytes = bytes.map_err(|_| ArmorError::Damaged)?;
         if found.is_some_and(|earlier| earlier != bytes) {
             return Err(ArmorError::Several);
@@ -67,8 +67,12 @@ pub fn to_binary(file: &[u8]) -> Result<Cow<'_, [u8]>, ArmorError> {
 }
 
 /// Without spaces and quoting. A run of dashes becomes one, because word processors join them.
-fn compact(text: &[u8]) -> String {
-    let (mut text, mut last) = (to_plain(text), ' ');
+///
+/// The text form is ASCII, so its code page does not matter. A run of bytes that were not UTF-8
+/// counts as dashes, and a single one as a space.
+fn compact(text: &str) -> String {
+    let text = text.replace("\u{fffd}\u{fffd}", "-").replace('\u{fffd}', " ");
+    let (mut text, mut last) = (to_plain(&text), ' ');
     text.retain(|it| !is_quoting(it) && (std::mem::replace(&mut last, it), it) != ('-', '-'));
     text
 }
@@ -121,9 +125,14 @@ mod tests {
             assert_eq!(to_binary(mailed.as_bytes()).unwrap(), binary(), "{mailed}");
         }
         assert!(text.contains('='));
-        let windows_1252: Vec<u8> =
-            text.bytes().map(|it| if it == b'-' { 0x96 } else { it }).collect();
-        assert_eq!(to_binary(&windows_1252).unwrap(), binary());
+        for mailed in [
+            text.replace('-', "\u{2013}"),
+            text.replace("--", "\u{2014}"),
+            text.replace(' ', "\u{a0}").replace('\n', "\n\u{a0}\u{a0}"),
+        ] {
+            let saved = encoding_rs::WINDOWS_1252.encode(&mailed).0;
+            assert_eq!(to_binary(&saved).unwrap(), binary(), "{mailed}");
+        }
     }
 
     #[test]

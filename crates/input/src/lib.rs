@@ -10,6 +10,8 @@ mod file;
 mod name;
 mod pasted;
 mod place;
+#[cfg(feature = "import")]
+pub mod sheet;
 mod text;
 
 pub use armor::{ArmorError, to_armor, to_binary};
@@ -18,3 +20,5 @@ pub use name::{escape_name, unescape_name};
 pub use pasted::{to_code, to_plain};
 pub use place::place;
 pub use text::{BOM, to_pem, to_utf8};
+#[cfg(feature = "import")]
+pub use text::{Text, to_text};

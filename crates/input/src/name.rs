@@ -4,7 +4,6 @@ use percent_encoding::{percent_decode_str, percent_encode_byte};
 
 /// Percent-encodes what a login name may have beyond a URI's characters: letters and marks outside
 /// ASCII, `\`, and a space in an attribute such as `user=`. Invisible characters stay, to be refused.
-#[doc(hidden)]
 pub fn escape_name(name: &str) -> String {
     let escape = |(at, it): (usize, char)| {
         let text = &name[at..at + it.len_utf8()];
@@ -18,7 +17,6 @@ pub fn escape_name(name: &str) -> String {
 }
 
 /// Undoes [`escape_name`].
-#[doc(hidden)]
 pub fn unescape_name(name: &str) -> std::borrow::Cow<'_, str> {
     percent_decode_str(name).decode_utf8_lossy()
 }

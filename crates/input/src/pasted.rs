@@ -4,23 +4,16 @@
 ///
 /// A label or a sentence around the code is left out. Other input gives another length, for the
 /// caller to refuse.
-#[doc(hidden)]
 pub fn to_code(pasted: &str, length: usize) -> String {
-    let text = to_plain(pasted.as_bytes()).to_ascii_uppercase();
+    let text = to_plain(pasted).to_ascii_uppercase();
     let symbols = |text: &str| String::from_iter(text.chars().filter(char::is_ascii_alphanumeric));
     let words = text.rsplit(|it: char| it.is_whitespace() || matches!(it, ':' | '='));
     let word = words.filter(|it| it.contains('-')).map(symbols).find(|it| it.len() == length);
     word.or_else(|| text.rsplit(':').map(symbols).find(|it| !it.is_empty())).unwrap_or_default()
 }
 
-/// Removes invisible characters, and turns each dash into `-`. Bytes that are not UTF-8 are
-/// taken as Windows-1252.
-#[doc(hidden)]
-pub fn to_plain(bytes: &[u8]) -> String {
-    let legacy = |byte: &u8| if matches!(byte, 0x96 | 0x97) { '-' } else { char::from(*byte) };
-    let characters = bytes
-        .utf8_chunks()
-        .flat_map(|it| it.valid().chars().chain(it.invalid().iter().map(legacy)));
+/// Removes invisible characters, and turns each dash into `-`.
+pub fn to_plain(text: &str) -> String {
     let plain = |character| match character {
         '\u{ad}'
         | '\u{200b}'..='\u{200f}'
@@ -32,7 +25,7 @@ pub fn to_plain(bytes: &[u8]) -> String {
         '\u{ff01}'..='\u{ff5e}' => char::from_u32(u32::from(character) - 0xfee0),
         _ => Some(character),
     };
-    characters.filter_map(plain).collect()
+    text.chars().filter_map(plain).collect()
 }
 
 #[cfg(test)]

@@ -2,27 +2,62 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
 /// The byte order mark.
 pub const BOM: &str = "\u{feff}";
 
-/// Converts UTF-16 to UTF-8 and removes a byte order mark. Other input is unchanged, so
-/// the result may be invalid UTF-8.
-pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let converted = match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return Cow::Borrowed(rest),
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // Without a mark, two ASCII characters show the byte order.
-        [1..=127, 0, 1..=127, 0, ..] => utf16(bytes, u16::from_le_bytes),
-        [0, 1..=127, 0, 1..=127, ..] => utf16(bytes, u16::from_be_bytes),
-        _ => None,
-    };
-    converted.map_or(Cow::Borrowed(bytes), |text| Cow::Owned(text.into_bytes()))
+/// A decoded file.
+#[cfg(feature = "import")]
+#[derive(Debug)]
+pub struct Text {
+    /// Its characters.
+    pub text: String,
+    /// The name of its code page, if it is not Unicode. Tell the user, because it is a guess.
+    pub guessed: Option<&'static str>,
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (pairs, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect()
+/// Decodes a spreadsheet or an options file: Unicode, or else the most likely code page.
+#[cfg(feature = "import")]
+pub fn to_text(bytes: &[u8]) -> Text {
+    use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+
+    /// A list of names is too little evidence to tell the Latin code pages apart: without a hint,
+    /// `Hélène` becomes `Hélčne`. A Western domain selects Windows-1252 among them, and leaves
+    /// other scripts to the detector.
+    const WESTERN: &[u8] = b"de";
+
+    let bytes = to_utf8(bytes);
+    // The detector would say the same, but is slow on a large file.
+    if let Ok(text) = str::from_utf8(&bytes) {
+        return Text { text: text.to_owned(), guessed: None };
+    }
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    detector.feed(&bytes, true);
+    let encoding = detector.guess(Some(WESTERN), Utf8Detection::Deny);
+    let text = encoding.decode_without_bom_handling(&bytes).0.into_owned();
+    Text { text, guessed: Some(encoding.name()) }
+}
+
+/// Converts UTF-16 to UTF-8 and removes a byte order mark. Other input is unchanged, so
+/// the result may be invalid UTF-8.
+///
+/// The C library calls this, and any decoder of `encoding_rs` would link the tables of all code
+/// pages into it.
+pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or(match bytes {
+        // Stored configurations and logs may be UTF-16 without a mark.
+        [1..=127, 0, 1..=127, 0, ..] => (UTF_16LE, 0),
+        [0, 1..=127, 0, 1..=127, ..] => (UTF_16BE, 0),
+        _ => (UTF_8, 0),
+    });
+    if encoding == UTF_8 {
+        return Cow::Borrowed(&bytes[mark..]);
+    }
+    let (pairs, []) = bytes[mark..].as_chunks::<2>() else { return Cow::Borrowed(bytes) };
+    let unit = if encoding == UTF_16LE { u16::from_le_bytes } else { u16::from_be_bytes };
+    let text = String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit)));
+    text.map_or(Cow::Borrowed(bytes), |text| Cow::Owned(text.into_bytes()))
 }
 
 /// Prepares a PEM file for a strict parser: UTF-8 and LF, without byte order marks,
@@ -69,6 +104,28 @@ mod tests {
             for order in [u16::to_le_bytes, u16::to_be_bytes] {
                 let bytes: Vec<u8> = saved.encode_utf16().flat_map(order).collect();
                 assert_eq!(to_utf8(&bytes), text.as_bytes());
+            }
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "import")]
+    fn one_name_is_enough_to_find_the_code_page() {
+        for (code_page, names) in [
+            ("windows-1252", "Müller|José|Hélène|Anaïs|Søren|Þór|Miloš|£5|100 €|CAD® Pro|µ-CAD"),
+            ("windows-1251", "Иванов|ООО Ромашка"),
+            ("windows-1253", "Παπαδόπουλος"),
+            ("Shift_JIS", "山田太郎|株式会社サンプル"),
+            ("GBK", "北京科技有限公司"),
+            ("EUC-KR", "삼성전자"),
+        ] {
+            let encoding = Encoding::for_label(code_page.as_bytes()).unwrap();
+            for name in names.split('|') {
+                let text = format!("key;customer;item\r\nA1;{name};cad\r\n");
+                let read = to_text(&encoding.encode(&text).0);
+                assert_eq!(read.text, text, "{:?}", read.guessed);
+                assert!(read.guessed.is_some());
+                assert_eq!(to_text(text.as_bytes()).guessed, None);
             }
         }
     }

@@ -42,7 +42,6 @@ pub struct Explanation {
 
 impl Explanation {
     /// Adds the rules that name the token pools which pay for the product. One must allow it.
-    #[doc(hidden)]
     pub fn in_pools(
         mut self,
         policy: &Compiled,
@@ -68,7 +67,6 @@ impl Explanation {
 
     /// Adds the rules that name the licenses which pay for the product. One must be allowed. If those
     /// are not known, it adds the rules of all licenses.
-    #[doc(hidden)]
     pub fn on_licenses(
         mut self,
         policy: &Compiled,
@@ -116,13 +114,8 @@ impl Explanation {
     }
 }
 
-/// [`explain_in`] for a request without a vendor or version.
-pub fn explain(policy: &Compiled, who: &Who<'_>, product: &ProductName) -> Explanation {
-    explain_in(policy, who, product, Context::default())
-}
-
 /// Explains why a requester is allowed or denied.
-pub fn explain_in(
+pub fn explain(
     policy: &Compiled,
     who: &Who<'_>,
     product: &ProductName,

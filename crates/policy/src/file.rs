@@ -44,20 +44,12 @@ const KINDS: [Kind; 15] = [
     Kind("unborrowable", &["seats"], unborrowable),
 ];
 
-/// Parses and validates a policy file. Its LDAP groups are empty.
+/// Parses and validates a policy file. Returns the policy, whose LDAP groups are empty, and the
+/// licenses that its rules name.
 ///
 /// # Errors
-/// Up to 50 problems, in line order. A rule that names licenses is one, because [`Policy`]
-/// cannot hold them, and the rule would cover every product.
-pub fn parse(text: &str) -> Result<Policy, Vec<Problem>> {
-    let (policy, licenses) = parse_with_licenses(text)?;
-    let Some(rule) = licenses.keys().next() else { return Ok(policy) };
-    let message = "this program cannot read `licenses`; use `trine policy`".to_owned();
-    Err(vec![Problem { line: policy.rules[*rule as usize].line, message }])
-}
-
-/// Like [`parse`], and also returns the licenses that the rules name.
-pub fn parse_with_licenses(text: &str) -> Result<(Policy, RuleLicenses), Vec<Problem>> {
+/// Up to 50 problems, in line order.
+pub fn parse(text: &str) -> Result<(Policy, RuleLicenses), Vec<Problem>> {
     let whole_file = |message| vec![Problem { line: 0, message }];
     if text.len() > SOURCE_BYTES_MAX {
         return Err(whole_file(format!(

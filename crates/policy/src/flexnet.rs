@@ -21,7 +21,6 @@ use serde::Serialize;
 
 use self::importer::Importer;
 pub(crate) use self::keywords::is_keyword;
-#[doc(hidden)]
 pub use self::qualifiers::Mapping;
 use crate::reader::quoted;
 use crate::{Policy, Problem, RuleLicenses};
@@ -29,12 +28,12 @@ use crate::{Policy, Problem, RuleLicenses};
 /// Options files in one import.
 const FILES_MAX: usize = 256;
 
-/// One vendor's options file, in UTF-8, UTF-16 or Windows-1252.
+/// One vendor's options file, in Unicode or a Windows code page.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(hidden)]
 pub struct Source<'a> {
     /// Its path.
     pub name: &'a str,
+    /// Its contents.
     pub bytes: &'a [u8],
     /// The firm that its rules for all products apply to.
     pub vendor: Option<FirmCode>,
@@ -44,10 +43,11 @@ pub struct Source<'a> {
 
 /// The license manager that an options file is for.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Format {
+    /// FlexNet Publisher.
     #[default]
     FlexNet,
+    /// Reprise License Manager.
     Rlm,
 }
 
@@ -58,7 +58,6 @@ pub struct Import {
     /// The result. Its source repeats the notes as comments.
     pub policy: Policy,
     /// The licenses that its rules name.
-    #[doc(hidden)]
     pub licenses: RuleLicenses,
     /// Where it differs from the options file, in line order.
     pub notes: Vec<Note>,
@@ -101,26 +100,12 @@ impl fmt::Display for Note {
     }
 }
 
-/// Converts one options file in UTF-8, UTF-16 or Windows-1252.
+/// Converts the options files of one or more vendors, and keeps their groups and rules apart.
+/// `mappings` are the licenses that qualified features stand for.
 ///
 /// # Errors
-/// It is another kind of file, or the result exceeds a limit of policies.
-pub fn import(bytes: &[u8]) -> Result<Import, Vec<Problem>> {
-    import_all(&[Source { bytes, ..Source::default() }]).map_err(|(_, problems)| problems)
-}
-
-/// Converts the options files of several vendors, and keeps their groups and rules apart.
-///
-/// # Errors
-/// As for [`import`], with the name of the file at fault.
-#[doc(hidden)]
-pub fn import_all(sources: &[Source<'_>]) -> Result<Import, (String, Vec<Problem>)> {
-    import_mapped(sources, &[])
-}
-
-/// Like [`import_all`], with the licenses that qualified features stand for.
-#[doc(hidden)]
-pub fn import_mapped(
+/// One is another kind of file, or the result exceeds a limit of policies. The error names the file.
+pub fn import(
     sources: &[Source<'_>],
     mappings: &[Mapping],
 ) -> Result<Import, (String, Vec<Problem>)> {
@@ -147,8 +132,7 @@ pub fn import_mapped(
     }
     separate(&mut files);
     files.iter_mut().for_each(|file| file.notes.sort_by_key(|note| note.line));
-    let (policy, licenses) =
-        crate::parse_with_licenses(&output::write(&files)).map_err(of_result)?;
+    let (policy, licenses) = crate::parse(&output::write(&files)).map_err(of_result)?;
     Ok(Import { policy, licenses, notes: files.into_iter().flat_map(|file| file.notes).collect() })
 }
 

@@ -122,21 +122,11 @@ pub fn is_suspicious(before: Option<usize>, after: usize) -> bool {
 }
 
 impl Directory {
-    /// Reads all groups or none. Kept for programs written against release 0.1.1.
-    #[doc(hidden)]
-    pub async fn read(
-        &self,
-        groups: &BTreeSet<&str>,
-    ) -> Result<BTreeMap<String, Membership>, Error> {
-        let groups = self.read_each(groups, WallTime(0)).await?.groups;
-        groups.into_iter().map(|(name, members)| Ok((name, members?))).collect()
-    }
-
     /// Reads groups, each named by its DN or `cn`. `now` decides which accounts have expired.
     ///
     /// # Errors
     /// The users cannot be listed.
-    pub async fn read_each(&self, groups: &BTreeSet<&str>, now: WallTime) -> Result<Answer, Error> {
+    pub async fn read(&self, groups: &BTreeSet<&str>, now: WallTime) -> Result<Answer, Error> {
         let read = async {
             let mut session = self.connect().await?;
             let disabled = session.list_users(self, now).await?;

@@ -10,20 +10,14 @@ pub mod flexnet;
 pub mod ldap;
 mod reader;
 mod review;
-#[doc(hidden)]
 pub mod stale;
 mod subnet;
 mod versions;
 
-#[doc(hidden)]
-pub use ledger::policy::RuleLicenses;
-pub use ledger::policy::{Compiled, Context, Policy, SOURCE_BYTES_MAX, Who};
+pub use ledger::policy::{Compiled, Context, Policy, RuleLicenses, SOURCE_BYTES_MAX, Who};
 
-pub use crate::explain::{Explanation, describe_requesters, explain, explain_in};
-#[doc(hidden)]
-pub use crate::file::parse_with_licenses;
+pub use crate::explain::{Explanation, describe_requesters, explain};
 pub use crate::file::{parse, subject};
 pub use crate::reader::Problem;
 pub use crate::review::{Capacities, diff, warnings};
-#[doc(hidden)]
 pub use crate::subnet::parse as parse_subnet;

@@ -14,7 +14,6 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(30);
 /// RFC 5321, 4.5.3.2.6. A server that scans the mail has it already, so a retry would double it.
 const MAIL_TIMEOUT: Duration = Duration::from_mins(10);
 /// The longest time that one attempt takes.
-#[doc(hidden)]
 pub const ATTEMPT_MAX: Duration = MAIL_TIMEOUT.saturating_add(GREETING_TIMEOUT);
 /// The enhanced status codes for the recipient or the content (RFC 3463, RFC 7505).
 const FINAL_CODES: [&str; 8] =

@@ -40,20 +40,10 @@ pub fn parse_url(text: &str) -> Result<Url, &'static str> {
 }
 
 /// Signs with each of `secrets`. `id` stays the same when an event is sent again.
+///
+/// With `quotes`, a refusal includes the start of the reply. A portal does not ask for that, so
+/// that its webhooks cannot be used to read other servers.
 pub async fn post(
-    url: &str,
-    secrets: &[String],
-    id: &str,
-    unix_seconds: i64,
-    body: &str,
-) -> Result<(), Undelivered> {
-    post_and_quote(url, secrets, (id, unix_seconds), body, false).await
-}
-
-/// Like [`post`]. With `quotes`, a refusal includes the start of the reply. A portal does not
-/// ask for that, so that its webhooks cannot be used to read other servers.
-#[doc(hidden)]
-pub async fn post_and_quote(
     url: &str,
     secrets: &[String],
     (id, unix_seconds): (&str, i64),

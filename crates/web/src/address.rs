@@ -89,7 +89,6 @@ impl fmt::Display for Address {
 }
 
 /// Whether traffic to `url` is encrypted or stays on this machine.
-#[doc(hidden)]
 pub fn is_private(url: &Url) -> bool {
     url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url))
 }

@@ -71,16 +71,17 @@ pub struct OidcConfig {
 }
 
 /// A person who signed in at the provider and has a role.
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct Identity {
     /// With `subject`, the only identifier that is unique and never changes.
     pub issuer: String,
+    /// The provider's identifier of the person.
     pub subject: String,
     /// An email address, or else a user name or the subject.
     pub name: String,
     /// Whether `name` is an email address that the provider has verified.
     pub is_verified: bool,
+    /// What the person may do.
     pub role: Role,
 }
 

@@ -11,7 +11,7 @@ use crate::{Address, Oidc, OidcConfig, Roles};
 const SECRET_BYTES_MAX: u64 = 4_096;
 const CA_BYTES_MAX: u64 = 1 << 20;
 
-#[doc(hidden)]
+#[expect(missing_docs, reason = "clap would show it as the description of each command")]
 #[derive(Debug, Args)]
 #[group(requires_all = ["oidc_issuer", "oidc_client_id"])]
 pub struct OidcFlags {

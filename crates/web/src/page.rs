@@ -20,7 +20,6 @@ pub struct Page {
 }
 
 /// The name and logo of whoever runs a site.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct Brand {
     pub(crate) name: String,

@@ -23,7 +23,6 @@ use crate::{
 pub type Sections = &'static [(&'static str, &'static str)];
 
 /// The name and account for a person from the identity provider, or why there is none.
-#[doc(hidden)]
 pub type Admission = Pin<Box<dyn Future<Output = Result<(String, Account), String>> + Send>>;
 
 /// How people sign in without an identity provider.
@@ -90,7 +89,6 @@ impl Site {
     }
 
     /// Gives each person from the identity provider one of the application's accounts.
-    #[doc(hidden)]
     pub fn with_accounts(
         self,
         find: impl Fn(Identity) -> Admission + Send + Sync + 'static,
@@ -99,13 +97,11 @@ impl Site {
     }
 
     /// Links the login page to the application's form for a forgotten password.
-    #[doc(hidden)]
     pub fn with_password_reset(self, path: Option<&'static str>) -> Self {
         Self { password_reset: path, ..self }
     }
 
     /// Shows another name and logo than Trine's from now on.
-    #[doc(hidden)]
     pub fn set_brand(&self, brand: Option<Brand>) {
         *self.brand.write().unwrap_or_else(PoisonError::into_inner) = brand;
     }
@@ -115,7 +111,6 @@ impl Site {
     }
 
     /// Leaves the entries with these paths out of the navigation, except on their own pages.
-    #[doc(hidden)]
     pub fn hide_sections(&self, paths: Vec<&'static str>) {
         *self.hidden_sections.write().unwrap_or_else(PoisonError::into_inner) = paths;
     }

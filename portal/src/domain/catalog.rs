@@ -266,7 +266,7 @@ impl Tx {
         self.require_unique("products", id, "item", &input.item).await?;
         input.code = Some(self.product_code(id, &input).await?);
         input.unrestricted.get_or_insert(false);
-        // A script for release 0.1.1 sends neither field, and sells any terms.
+        // An item that the API creates with neither field lets the vendor's keys sell any terms.
         input.unrestricted_keys.get_or_insert(true);
         input.includes.get_or_insert_default();
         input.public_trial.get_or_insert(false);

@@ -1,10 +1,9 @@
 //! Reads a CSV file of existing sales, as spreadsheets save it. Pure.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io::{Read, Take};
 
 use common::dates::parse_date;
+use input::sheet::{self, LongRow, Row};
 use serde_json::{Map, Value, json};
 
 use super::{Day, Status, Terms, check_email, check_metadata};
@@ -26,8 +25,6 @@ pub(super) const SALE_COLUMNS: [&str; 10] = [
 pub(super) const COLUMNS_MAX: usize = 500;
 /// A title can stand above the header.
 const HEADER_ROW_MAX: usize = 20;
-/// How much the reader may take in for one row, or up to the header.
-const ROW_BYTES_MAX: u64 = 1 << 20;
 
 keywords!(
     /// Whether 03/04/2027 starts with the day or the month.
@@ -36,10 +33,7 @@ keywords!(
 
 /// The rows of a file, each with its line.
 pub(super) struct SalesFile<'a> {
-    records: csv::StringRecordsIntoIter<Take<&'a [u8]>>,
-    /// The offset and line of the last row.
-    position: (usize, u64),
-    text: &'a [u8],
+    rows: Box<dyn Iterator<Item = Result<Row, LongRow>> + Send + Sync + 'a>,
     columns: Vec<String>,
     order: Option<DateOrder>,
 }
@@ -62,33 +56,21 @@ pub(super) struct SaleRow {
     pub metadata: BTreeMap<String, String>,
 }
 
-/// Also returns whether the encoding is a guess.
-pub(super) fn decode_text(bytes: &[u8]) -> (Cow<'_, str>, bool) {
-    match str::from_utf8(bytes) {
-        Ok(text) => (text.into(), false),
-        Err(_) => (encoding_rs::WINDOWS_1252.decode(bytes).0, true),
-    }
-}
-
 impl<'a> SalesFile<'a> {
+    /// `text` is from [`sheet::decode`].
     pub(super) fn new(text: &'a str, order: Option<DateOrder>) -> Result<Self> {
-        let text = text.as_bytes();
         for delimiter in *b",;\t|" {
-            let mut builder = csv::ReaderBuilder::new();
-            builder.delimiter(delimiter).has_headers(false).flexible(true);
-            let mut records = builder.from_reader(text.take(ROW_BYTES_MAX)).into_records();
-            let names = |row: csv::StringRecord| {
-                Vec::from_iter(row.iter().take(COLUMNS_MAX).map(column_name))
+            let mut rows = sheet::rows(text, delimiter);
+            let names = |row: Row| {
+                Vec::from_iter(row.cells.iter().take(COLUMNS_MAX).map(|it| column_name(it)))
             };
             let is_header = |row: &Vec<String>| {
                 SALE_COLUMNS[..3].iter().all(|name| row.iter().any(|it| it == name))
             };
-            if let Some(columns) =
-                records.by_ref().take(HEADER_ROW_MAX).flatten().map(names).find(is_header)
-                && records.reader().get_ref().limit() > 0
-            {
+            let header = rows.by_ref().take(HEADER_ROW_MAX).flatten().map(names).find(is_header);
+            if let Some(columns) = header {
                 check_columns(&columns)?;
-                return Ok(Self { records, position: (0, 1), text, columns, order });
+                return Ok(Self { rows: Box::new(rows), columns, order });
             }
         }
         Err(Error::field(
@@ -97,10 +79,10 @@ impl<'a> SalesFile<'a> {
         ))
     }
 
-    fn read(&self, record: &csv::StringRecord) -> Result<SaleRow> {
+    fn read(&self, cells: &[String]) -> Result<SaleRow> {
         let (mut row, mut checks) = (SaleRow::default(), Checks::default());
-        for (index, text) in record.iter().map(plain_cell).enumerate().filter(|it| !it.1.is_empty())
-        {
+        let cells = cells.iter().map(|it| plain_cell(it));
+        for (index, text) in cells.enumerate().filter(|it| !it.1.is_empty()) {
             let name = self.columns.get(index).map_or("", String::as_str);
             match (name, name.split_once('.')) {
                 ("", _) => {
@@ -170,37 +152,19 @@ impl<'a> SalesFile<'a> {
         ];
         Ok(readings.into_iter().find(fits).unwrap_or_else(|| text.into()))
     }
-
-    /// The reader's own count is off after CRLF and after empty lines.
-    fn line_at(&mut self, offset: usize) -> u64 {
-        let breaks = self.text[offset..].iter().take_while(|it| b"\r\n".contains(it)).count();
-        let ends_line =
-            |at: &usize| matches!(self.text[*at..], [b'\n', ..] | [b'\r', ..=9 | 11.., ..]);
-        let lines = (self.position.0..offset + breaks).filter(ends_line).count();
-        self.position = (offset + breaks, self.position.1 + lines as u64);
-        self.position.1
-    }
 }
 
 impl Iterator for SalesFile<'_> {
     type Item = (u64, Result<SaleRow>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        while self.records.reader().get_ref().limit() > 0 {
-            let start = self.records.reader().position().byte() as usize;
-            self.records.reader_mut().get_mut().set_limit(ROW_BYTES_MAX);
-            let record = self.records.next();
-            if self.records.reader().get_ref().limit() == 0 {
+        Some(match self.rows.next()? {
+            Ok(row) => (row.line as u64, self.read(&row.cells)),
+            Err(LongRow { line }) => {
                 let why = "It is longer than 1 MiB. Check its quotes.";
-                return Some((self.line_at(start), Err(Error::field("row", why))));
+                (line as u64, Err(Error::field("row", why)))
             }
-            // A flexible reader of valid UTF-8 in memory has no errors.
-            let record = record?.ok()?;
-            if !record.as_slice().trim().is_empty() {
-                return Some((self.line_at(start), self.read(&record)));
-            }
-        }
-        None
+        })
     }
 }
 
@@ -241,7 +205,7 @@ fn plain_cell(cell: &str) -> String {
 
 /// The key with a dash for each separator that would need quotes in a command.
 fn ticket_code(key: &str) -> Result<String, &'static str> {
-    let key = input::to_plain(key.as_bytes());
+    let key = input::to_plain(key);
     if key.to_uppercase().contains("E+") && key.replace(',', ".").parse::<f64>().is_ok() {
         return Err(
             "A spreadsheet has rounded this key. Export it again, with the column as text.",
@@ -379,7 +343,8 @@ mod tests {
             let lines = [header.collect()].into_iter().chain(rows).map(|it| it.join(&delimiter));
             let mut bytes = Vec::from_iter(lines).join(&end).into_bytes();
             damage.into_iter().for_each(|(at, byte)| bytes.insert(at % bytes.len(), byte));
-            let (text, mut keys, mut last) = (decode_text(&bytes).0, BTreeMap::new(), 1);
+            let text = sheet::decode(&bytes).map(|it| it.text).unwrap_or_default();
+            let (mut keys, mut last) = (BTreeMap::new(), 1);
             for (line, row) in SalesFile::new(&text, None).into_iter().flatten() {
                 assert!(line > std::mem::replace(&mut last, line));
                 keys.extend(row.map(|it| (it.key, line)));
@@ -394,6 +359,7 @@ mod tests {
         for end in ["\n", "\r\n", "\r"] {
             let text =
                 ["sep=;", "Key;Customer;Item", "1;a;b", "", ";;", "2;a;b", "3;a;b"].join(end);
+            let text = sheet::decode(text.as_bytes()).unwrap().text;
             let lines = SalesFile::new(&text, None).unwrap().map(|it| it.0);
             assert_eq!(Vec::from_iter(lines), [3, 6, 7], "{end:?}");
         }

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::erasure::ERASED_CUSTOMER;
 use super::{
     Actor, CustomerInput, DateOrder, Day, Included, Product, Role, SaleRow, SalesFile, Status,
-    Terms, TicketInput, decode_text, guessable_lines, key_symbols, tickets::normal_code,
+    Terms, TicketInput, guessable_lines, key_symbols, tickets::normal_code,
 };
 use crate::db::Tx;
 use crate::error::{Checks, Error, FieldError, Result, parse};
@@ -50,8 +50,11 @@ pub(crate) struct SalesImported {
     pub guessable_lines: Vec<u64>,
     /// The lines without a customer number that add another user to a customer of the same name.
     pub namesake_lines: Vec<u64>,
-    /// The file is not Unicode, and was read as Windows-1252.
+    /// The file is not Unicode, and its code page is a guess.
     pub encoding_guessed: bool,
+    /// The name of that code page.
+    #[serde(skip)]
+    pub encoding: Option<&'static str>,
 }
 
 /// The items that a file has named so far.
@@ -74,11 +77,12 @@ impl Portal {
         mut progress: impl FnMut(String),
     ) -> Result<SalesImported> {
         actor.require_admin()?;
-        let (file, mut items) = (input::to_utf8(file), Items::new());
-        let (text, encoding_guessed) = decode_text(&file);
+        let input::Text { text, guessed: encoding } = compute(|| input::sheet::decode(file))
+            .map_err(|_| Error::field("file", "It is not a text file. Save the sheet as CSV."))?;
+        let (encoding_guessed, mut items) = (encoding.is_some(), Items::new());
         let checked =
             self.check_sales(SalesFile::new(&text, date_order)?, &mut items, &mut progress).await?;
-        let outcome = SalesImported { dry_run, encoding_guessed, ..checked };
+        let outcome = SalesImported { dry_run, encoding_guessed, encoding, ..checked };
         if dry_run || outcome.tickets == 0 {
             return Ok(outcome);
         }
@@ -371,9 +375,10 @@ impl fmt::Display for SalesImported {
                 listed(&self.namesake_lines)
             )?;
         }
-        if self.encoding_guessed {
-            f.write_str(
-                "\nThe file was read as Windows-1252. For other alphabets, save it as CSV UTF-8.",
+        if let Some(encoding) = self.encoding {
+            write!(
+                f,
+                "\nThe file was read as {encoding}. If names look wrong, save it as CSV UTF-8."
             )?;
         }
         Ok(())

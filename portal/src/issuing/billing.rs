@@ -117,9 +117,9 @@ impl Tx {
         let (series, time) = (format!("machine/{}/{product}", site.id), ended.unwrap_or(self.now));
         let (period, usage) = ((time, time.plus_millis(1)), Usage { units, ..Usage::default() });
         let history = self.history(site, product).await?;
-        let item = match history.iter().rfind(|it| it.line.entry.serial == serial) {
+        let item = match history.iter().rfind(|it| it.line.serial == serial) {
             Some(held) if held.product_id.is_none() => {
-                let issued = WallTime(held.line.entry.issued_ms + 1);
+                let issued = WallTime(held.line.issued_ms + 1);
                 Some(self.owner_before(site.ticket_id, issued).await?.product_id)
             }
             held => held.and_then(|it| it.product_id),

@@ -26,7 +26,7 @@ struct Chain {
     installation: String,
     /// Of its latest request.
     id: String,
-    /// Requests of release 0.1.2, and of users who cannot write the store, name no previous one.
+    /// Requests of users who cannot write the store, and request files of 0.1.2, name no previous one.
     is_linked: bool,
     name: String,
     first: WallTime,
@@ -70,8 +70,8 @@ impl Tx {
         }
         // A later serial is from an activation that a restored portal has lost.
         let is_back = self.latest_revisions(site).await?.iter().any(|last| {
-            let state = state_of(machine, &last.line.entry.license).filter(|_| !last.revoked);
-            state.is_some_and(|it| !it.deactivated && it.serial.0 <= last.line.entry.serial)
+            let state = state_of(machine, &last.line.license).filter(|_| !last.revoked);
+            state.is_some_and(|it| !it.deactivated && it.serial.0 <= last.line.serial)
         });
         if !is_back {
             return Ok(());

@@ -124,8 +124,7 @@ impl Tx {
         line: &LogLine,
         (opened, state): (WallTime, ActivationState),
     ) -> Result<Option<Activation>> {
-        let (account, cluster) =
-            (line.account.as_ref().map(ToString::to_string), &line.entry.cluster);
+        let (account, cluster) = (line.account.as_ref().map(ToString::to_string), &line.cluster);
         let sql = "SELECT * FROM activations WHERE ticket_id = $1 AND account = $2 \
                    AND cluster = $3 AND opened_ms = $4 ORDER BY id DESC";
         if let Some(site) = self.first(sql, json!([ticket.id, account, cluster, opened])).await? {
@@ -158,7 +157,7 @@ impl Tx {
         } else {
             // Its license is revoked, but its use is still to be billed.
             fields["state"] = json!(ActivationState::Deactivated);
-            fields["ended_at"] = json!(show_date(WallTime(line.entry.issued_ms)));
+            fields["ended_at"] = json!(show_date(WallTime(line.issued_ms)));
         }
         let site = match reused {
             Some(site) => site,
@@ -190,8 +189,8 @@ impl Tx {
             let Some(last) = self.history(&site, &product).await?.pop() else { continue };
             let due = ticket.due_at(&site)?.into_iter().find(|it| it.product() == product);
             let is_unchanged = due.as_ref().is_some_and(|due| !last.revoked && last.sells(due));
-            let own = installed.get(&last.line.entry.license);
-            let is_ahead = own.is_some_and(|own| own.serial > last.line.entry.serial);
+            let own = installed.get(&last.line.license);
+            let is_ahead = own.is_some_and(|own| own.serial > last.line.serial);
             // Installing it again could double an account that has moved, or undo a revocation.
             if own.is_some_and(|own| own.is_removed || own.is_revoked)
                 && due.is_some()
@@ -201,7 +200,7 @@ impl Tx {
                     "The cluster has removed or revoked license {} without the portal's record. \
                      After a restore of the portal, repeat the move, suspension or revocation. \
                      To install it again, suspend and reinstate the ticket.",
-                    last.line.entry.license
+                    last.line.license
                 )));
             }
             if let Some(own) = own.filter(|_| is_ahead) {
@@ -276,8 +275,7 @@ impl Tx {
                 continue;
             }
             for last in self.latest_revisions(&site).await? {
-                let (own, serial) =
-                    (installed.get(&last.line.entry.license), last.line.entry.serial);
+                let (own, serial) = (installed.get(&last.line.license), last.line.serial);
                 if last.confirmed_at.is_none() && own.map_or(last.revoked, |it| it.serial >= serial)
                 {
                     let confirmed = json!({"confirmed_at": show_date(self.now)});

@@ -56,7 +56,7 @@ impl Import {
         let dir = VendorDir::new(&self.vendor_dir);
         let mut licenses = BTreeMap::<_, Vec<LogLine>>::new();
         for line in dir.log().map_err(|failure| failure.next("fix the log and import again"))? {
-            let key = (line.entry.cluster.clone(), LicenseId::parse(&line.entry.license)?);
+            let key = (line.cluster.clone(), LicenseId::parse(&line.license)?);
             licenses.entry(key).or_default().push(line);
         }
         let passphrase = self.passphrase.read()?;
@@ -75,7 +75,7 @@ impl Import {
             (Imported { root_fingerprint, warnings, ..Imported::default() }, licenses.len());
         // One transaction for each license, so that a running portal is not held up.
         for (done, ((cluster, license), mut lines)) in (1..).zip(licenses) {
-            lines.sort_by_key(|line| line.entry.serial);
+            lines.sort_by_key(|line| line.serial);
             let name = format!("license {license} of cluster {cluster}");
             let mut tx = portal.write(actor).await?;
             tx.imports = true;
@@ -152,17 +152,14 @@ impl Imported {
         else {
             return Ok(Some("skipped, because the log lacks its terms; issue it again first"));
         };
-        let (ticket, site, product) = match tx
-            .holding(&last.entry.cluster, &last.entry.license)
-            .await?
-        {
+        let (ticket, site, product) = match tx.holding(&last.cluster, &last.license).await? {
             Some(it) => {
                 let mut site = tx.activation(it.activation_id).await?;
                 site.cluster = it.cluster;
                 (tx.ticket(it.ticket_id).await?, site, it.product)
             }
             None => {
-                let (cluster, product) = (&last.entry.cluster, self.product(tx, last).await?);
+                let (cluster, product) = (&last.cluster, self.product(tx, last).await?);
                 let customer = self.customer(tx, cluster, &last.addendum.licensee).await?;
                 self.tickets += 1;
                 let ticket = tx.import_ticket(product, customer, terms.clone()).await?;
@@ -172,13 +169,18 @@ impl Imported {
                     Some(machine) => tx.store_fingerprint(&mut site, machine).await?,
                     None => tx.update("tickets", ticket.id, json!({"cluster": cluster})).await?,
                 }
-                let used = json!({"used": {&last.entry.product: last.placement.used}});
+                let used = json!({"used": {&last.product: last.placement.used}});
                 tx.update("activations", site.id, used).await?;
-                (ticket, site, last.entry.product.clone())
+                (ticket, site, last.product.clone())
             }
         };
         let history = tx.history(&site, &product).await?;
-        let is_new = |line: &LogLine| history.iter().all(|known| known.line.entry != line.entry);
+        let is_same = |one: &LogLine, other: &LogLine| {
+            (&one.license, &one.cluster, one.serial, one.issued_ms)
+                == (&other.license, &other.cluster, other.serial, other.issued_ms)
+                && (&one.containers, &one.sold) == (&other.containers, &other.sold)
+        };
+        let is_new = |line: &LogLine| !history.iter().any(|known| is_same(&known.line, line));
         for line in lines.iter().filter(|line| is_new(line)) {
             tx.add_revision(&site, &product, line).await?;
             tx.audit("ticket.import", ticket.id, json!(line)).await?;
@@ -199,7 +201,7 @@ impl Imported {
 
     async fn product(&mut self, tx: &mut Tx, line: &LogLine) -> Result<i64> {
         let sql = "SELECT MIN(id) FROM products WHERE LOWER(REPLACE(name, '*', '.')) = $1";
-        if let Some(id) = tx.number(sql, json!([line.entry.product])).await? {
+        if let Some(id) = tx.number(sql, json!([line.product])).await? {
             return Ok(id);
         }
         let sql = "SELECT id FROM product_groups WHERE name = $1";
@@ -208,9 +210,9 @@ impl Imported {
             None => tx.save_product_group(None, NameInput { name: PRODUCT_GROUP.into() }).await?.id,
         };
         // An imported license keeps its id even if the catalog has given its code away.
-        let code = LicenseId::parse(&line.entry.license).map_err(Error::internal)?.product.0;
+        let code = LicenseId::parse(&line.license).map_err(Error::internal)?.product.0;
         let taken = tx.number("SELECT id FROM products WHERE code = $1", json!([code])).await?;
-        let name = line.spelling.as_ref().unwrap_or(&line.entry.product).clone();
+        let name = line.spelling.as_ref().unwrap_or(&line.product).clone();
         if taken.is_some() {
             self.warnings.push(format!(
                 "another product has code {code}, so new tickets for {name} get another code"
@@ -244,11 +246,8 @@ impl Imported {
 }
 
 fn terms_of(line: &LogLine) -> Option<Terms> {
-    let terms = Terms::from_sold(
-        line.entry.sold.as_ref()?,
-        &line.model.unwrap_or_default(),
-        &line.placement,
-    );
+    let terms =
+        Terms::from_sold(line.sold.as_ref()?, &line.model.unwrap_or_default(), &line.placement);
     let binding = crate::error::parse(json!(line.addendum)["binding"].take()).ok();
     Some(Terms {
         borrow_content: line.borrow_content.then_some(true),

@@ -1,7 +1,7 @@
 //! What a cluster's sync must do after its ticket got another item.
 
 use serde_json::json;
-use trine_activation::OfferPage;
+use trine_activation::Offers;
 
 use super::revisions::{Holding, Revision};
 use crate::db::Tx;
@@ -15,7 +15,7 @@ impl Tx {
         &mut self,
         offered: &Holding,
         root_key: Option<i64>,
-        page: &mut OfferPage,
+        page: &mut Offers,
     ) -> Result<Vec<Holding>> {
         let site = Activation { root_key, ..self.activation(offered.activation_id).await? };
         if site.delivery == Delivery::Confirmed || site.state != ActivationState::Active {
@@ -29,12 +29,11 @@ impl Tx {
         let mut products = Vec::from_iter(ticket.products().map(|name| cluster_spelling(name)));
         let sql = "SELECT * FROM revisions WHERE activation_id = $1 ORDER BY id LIMIT 1";
         let first: Option<Revision> = self.first(sql, json!([site.id])).await?;
-        let came_later =
-            first.is_some_and(|it| it.line.entry.issued_ms < history[0].line.entry.issued_ms);
+        let came_later = first.is_some_and(|it| it.line.issued_ms < history[0].line.issued_ms);
         if !products.contains(&offered.product) {
-            page.replaced.push(last.line.entry.license.clone());
+            page.replaced.push(last.line.license.clone());
         } else if came_later && history.iter().all(|it| it.confirmed_at.is_none()) {
-            page.added.push(last.line.entry.license.clone());
+            page.added.push(last.line.license.clone());
         }
 
         let issued = self.latest_revisions(&site).await?;

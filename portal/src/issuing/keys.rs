@@ -174,7 +174,7 @@ impl Tx {
         })
     }
 
-    /// A key under the root with this fingerprint. Earlier releases name none, and expect the newest.
+    /// A key under the root with this fingerprint, or else under the newest. A machine names none.
     pub(super) async fn key_under(&mut self, fingerprint: Option<&str>) -> Result<Option<i64>> {
         let keys = self.current_keys().await?;
         let is_named =

@@ -92,8 +92,7 @@ impl Tx {
         let latest = self.latest_revisions(&site).await?;
         let is_blocked = latest.iter().any(|last| {
             own.iter().any(|it| {
-                it.license.to_string() == last.line.entry.license
-                    && it.serial.0 >= last.line.entry.serial
+                it.license.to_string() == last.line.license && it.serial.0 >= last.line.serial
             })
         });
         if is_reopened || is_blocked || (is_new_installation && !own.is_empty()) {
@@ -195,7 +194,7 @@ impl Tx {
             return Ok(());
         }
         let latest = self.latest_revisions(site).await?;
-        let is_ending = |it: &Revision| licenses.contains(&it.line.entry.license);
+        let is_ending = |it: &Revision| licenses.contains(&it.line.license);
         // The product of an earlier item is no reason to keep the machine.
         if latest.iter().any(|it| is_ending(it) && !it.revoked) {
             let effect = "The license keeps working here.";
@@ -237,9 +236,9 @@ impl Tx {
                 let used = site.used.get(&product).copied().unwrap_or_default();
                 // A license that the machine gave up stays so until the ticket is activated again.
                 if let Some(last) = latest.iter().find(|it| it.product == product)
-                    && let Some(state) = state_of(machine, &last.line.entry.license)
+                    && let Some(state) = state_of(machine, &last.line.license)
                     && state.deactivated
-                    && state.serial.0 >= last.line.entry.serial
+                    && state.serial.0 >= last.line.serial
                     && (state.serial.0 >= site.first_serial || !site.is_in_use())
                 {
                     states.push(LicenseState { used, ..state });
@@ -270,7 +269,7 @@ impl Tx {
         self.notice_returned_copy(&site, machine).await?;
         let (mut given_up, mut kept) = (false, false);
         for last in self.latest_revisions(&site).await? {
-            let Some(state) = state_of(machine, &last.line.entry.license) else { continue };
+            let Some(state) = state_of(machine, &last.line.license) else { continue };
             let used = site.used.entry(last.product.clone()).or_default();
             // A first use in the future would prolong the trial of each later installation.
             let first_use = state.used.first_use.map(|date| date.min(self.now));
@@ -283,10 +282,10 @@ impl Tx {
             given_up |= state.deactivated && state.serial.0 >= site.first_serial;
             kept |= !state.deactivated && !last.revoked;
             let serial = state.serial.0;
-            if serial > last.line.entry.serial && last.lost < Some((serial, i64::MAX)) {
+            if serial > last.line.serial && last.lost < Some((serial, i64::MAX)) {
                 self.update("revisions", last.id, json!({"lost": (serial, i64::MAX)})).await?;
                 self.audit("ticket.unknown_revision", ticket.id, json!({"serial": serial})).await?;
-            } else if serial == last.line.entry.serial && last.confirmed_at.is_none() {
+            } else if serial == last.line.serial && last.confirmed_at.is_none() {
                 self.update("revisions", last.id, json!({"confirmed_at": show_date(self.now)}))
                     .await?;
                 let detail = json!({"serial": serial, "activation_id": site.id});

@@ -199,12 +199,11 @@ impl Tx {
         let Some(note) = Note::of(terms) else { return Ok(()) };
         let line =
             LogLine::new(terms, package.claimed_containers().map(|it| it.to_string()).collect());
-        let entry = &line.entry;
         let sql =
             "SELECT line_json FROM revisions WHERE cluster = $1 AND license = $2 AND serial >= $3";
         let later: Vec<Value> =
-            self.all(sql, json!([entry.cluster, entry.license, entry.serial])).await?;
-        let is_known = later.iter().any(|it| it["line"]["issued_ms"] == entry.issued_ms);
+            self.all(sql, json!([line.cluster, line.license, line.serial])).await?;
+        let is_known = later.iter().any(|it| it["line"]["issued_ms"] == line.issued_ms);
         let is_own = match machine {
             Some((request, _)) => request.cluster() == terms.cluster,
             None => !terms.hosting().is_local(),
@@ -216,10 +215,10 @@ impl Tx {
         {
             return Ok(());
         }
-        let holding = self.holding(&entry.cluster, &entry.license).await?;
+        let holding = self.holding(&line.cluster, &line.license).await?;
         if !self.has_ticket_of(&note).await? {
             let detail = json!({
-                "license": entry.license, "cluster": entry.cluster, "product_id": note.product.0,
+                "license": line.license, "cluster": line.cluster, "product_id": note.product.0,
                 "created_at": note.created_at, "terms": note.terms, "ends_on": note.ends_on,
             });
             return match holding {
@@ -230,7 +229,7 @@ impl Tx {
         if holding.as_ref().is_some_and(|it| it.ticket_id != note.ticket) {
             return Ok(());
         }
-        let detail = json!({"serial": entry.serial, "license": entry.license, "adopted": true});
+        let detail = json!({"serial": line.serial, "license": line.license, "adopted": true});
         self.audit("ticket.unknown_revision", note.ticket, detail).await?;
         self.adopt_state(&note, &line).await?;
 
@@ -250,14 +249,14 @@ impl Tx {
                 site
             }
             (None, None) => {
-                self.cluster_activation(&ticket, &entry.cluster, Hosting::Cluster).await?
+                self.cluster_activation(&ticket, &line.cluster, Hosting::Cluster).await?
             }
         };
-        site.cluster.clone_from(&entry.cluster);
-        let history = self.history(&site, &entry.product).await?;
+        site.cluster.clone_from(&line.cluster);
+        let history = self.history(&site, &line.product).await?;
         let request =
-            history.into_iter().rfind(|it| it.is_for(&entry.containers)).and_then(|it| it.request);
-        let id = self.add_revision(&site, &entry.product, &line).await?;
+            history.into_iter().rfind(|it| it.is_for(&line.containers)).and_then(|it| it.request);
+        let id = self.add_revision(&site, &line.product, &line).await?;
         let signed = json!({
             "revoked": terms.is_revocation(), "firm_key_id": key.id, "request": request,
             "package": File(file.to_vec()),
@@ -277,8 +276,7 @@ impl Tx {
 
     /// Gives the ticket the note's state, with the changes that were made since.
     async fn adopt_state(&mut self, note: &Note, line: &LogLine) -> Result<()> {
-        let (before, issued) =
-            (self.current_ticket(note.ticket).await?, WallTime(line.entry.issued_ms));
+        let (before, issued) = (self.current_ticket(note.ticket).await?, WallTime(line.issued_ms));
         let since = self.changes_since(before.id, issued).await?;
         let product =
             self.product(note.product.0).await.ok().filter(|it| it.code == note.product.1);
@@ -286,17 +284,13 @@ impl Tx {
             issued > before.adopted_ms && before.status != Status::Revoked && !since.has_new_item;
         let Some(product) = product.filter(|_| is_open) else { return Ok(()) };
 
-        let (text, lists) = match line
-            .entry
-            .sold
-            .as_ref()
-            .filter(|_| line.entry.product == cluster_spelling(&product.name))
-        {
-            Some(sold) => {
-                (Some(sold.text.clone()).filter(|it| !it.is_empty()), line.addendum.clone())
-            }
-            None => (before.terms.text.clone(), before.terms.addendum()),
-        };
+        let (text, lists) =
+            match line.sold.as_ref().filter(|_| line.product == cluster_spelling(&product.name)) {
+                Some(sold) => {
+                    (Some(sold.text.clone()).filter(|it| !it.is_empty()), line.addendum.clone())
+                }
+                None => (before.terms.text.clone(), before.terms.addendum()),
+            };
         let terms = since.apply_to(Terms { text, ..note.terms.clone().with_lists(lists) });
         let Ok(terms) = terms.and_then(|it| it.sold().map(|_| it)) else { return Ok(()) };
         let mut fields =
@@ -376,10 +370,9 @@ impl Tx {
                 "spent_before": note.spent_before, "owner_id": owner.customer_id,
             });
             if site.kind.is_local() {
-                let used = site.used.entry(line.entry.product.clone()).or_default();
+                let used = site.used.entry(line.product.clone()).or_default();
                 *used = used.merge(line.placement.used);
-                (fields["used"], fields["first_serial"]) =
-                    (json!(site.used), json!(line.entry.serial));
+                (fields["used"], fields["first_serial"]) = (json!(site.used), json!(line.serial));
                 // The note has counted any move for the machine's earlier installations.
                 let sql = "UPDATE revisions SET settled_flag = 1 WHERE activation_id = $1 AND cluster <> $2";
                 self.execute(sql, json!([site.id, site.cluster])).await?;

@@ -64,8 +64,6 @@ pub(super) struct Issued {
     pub license: LicenseId,
     pub serial: u64,
     pub package: File,
-    /// Whether it serves, and has no receipt yet.
-    pub is_awaited: bool,
     pub is_revoked: bool,
 }
 
@@ -78,7 +76,7 @@ impl Revision {
             addendum.licensee.clone_from(&due.addendum.licensee);
         }
 
-        line.entry.sold.as_ref() == Some(&due.sold)
+        line.sold.as_ref() == Some(&due.sold)
             && line.model.unwrap_or_default() == due.model
             && addendum == due.addendum
             && line.borrow_content == due.borrow_content
@@ -87,12 +85,12 @@ impl Revision {
     }
 
     pub(super) fn is_for(&self, containers: &[String]) -> bool {
-        let own = &self.line.entry.containers;
+        let own = &self.line.containers;
         !own.is_empty() && own.iter().all(|it| containers.contains(it))
     }
 
     pub(super) fn license(&self) -> Result<LicenseId> {
-        LicenseId::parse(&self.line.entry.license).map_err(Error::internal)
+        LicenseId::parse(&self.line.license).map_err(Error::internal)
     }
 
     pub(super) fn request(&self) -> Result<Option<ClusterRequest>> {
@@ -102,11 +100,11 @@ impl Revision {
 
     /// Its terms, for a revocation. The ticket's may no longer fit this site.
     fn as_due(&self) -> Result<Due> {
-        let LogLine { entry, model, spelling, placement, .. } = &self.line;
+        let LogLine { product, sold, model, spelling, placement, .. } = &self.line;
         Ok(Due {
-            name: spelling.as_ref().unwrap_or(&entry.product).clone(),
+            name: spelling.as_ref().unwrap_or(product).clone(),
             code: self.license()?.product.0,
-            sold: entry.sold.clone().ok_or_else(|| Error::internal("a revision has no terms"))?,
+            sold: sold.clone().ok_or_else(|| Error::internal("a revision has no terms"))?,
             model: model.unwrap_or_default(),
             placement: *placement,
             borrow_content: self.line.borrow_content,
@@ -180,10 +178,10 @@ impl Tx {
         let (lost_serial, lost_issued_ms) =
             last.and_then(|last| last.lost).unwrap_or((0, i64::MAX));
         if let Some(last @ Revision { package: Some(package), line, .. }) = last
-            && line.entry.issued_ms < lost_issued_ms
+            && line.issued_ms < lost_issued_ms
             && last.is_for(&containers)
             && (last.firm_key_id, last.revoked) == (Some(key.id), revoked)
-            && (revoked || (last.sells(&due) && line.entry.serial >= site.first_serial))
+            && (revoked || (last.sells(&due) && line.serial >= site.first_serial))
             && (!revoked || is_suspension(package) == suspended)
             && !self.needs_new_note(site, last).await?
         {
@@ -192,10 +190,9 @@ impl Tx {
                 self.update("revisions", last.id, json!({"request": File(request.encode())}))
                     .await?;
             }
-            let (license, serial) = (last.license()?, line.entry.serial);
-            let is_awaited = !revoked && last.confirmed_at.is_none();
+            let (license, serial) = (last.license()?, line.serial);
             let package = package.clone();
-            return Ok(Some(Issued { license, serial, package, is_awaited, is_revoked: revoked }));
+            return Ok(Some(Issued { license, serial, package, is_revoked: revoked }));
         }
         // Also for a revocation, or a copy of the cluster could sign its receipt.
         let gone = check_exchange(&history, &containers, containers_gone)?;
@@ -204,7 +201,7 @@ impl Tx {
             Some(last) => last.license()?,
             None => self.new_license_id(vendor.certificate().firm(), ticket, &due, site).await?,
         };
-        let serial = last.map_or(1, |last| last.line.entry.serial.max(lost_serial) + 1);
+        let serial = last.map_or(1, |last| last.line.serial.max(lost_serial) + 1);
         let serial = serial.max(site.first_serial);
         let Due { name, sold, model, placement, .. } = &due;
         let sale = Sale { license, serial, product: name, sold, model };
@@ -243,7 +240,7 @@ impl Tx {
         }
         let action = if last.is_none() { "ticket.activate" } else { "ticket.reissue" };
         self.audit(action, ticket.id, detail).await?;
-        Ok(Some(Issued { license, serial, package, is_awaited: !revoked, is_revoked: revoked }))
+        Ok(Some(Issued { license, serial, package, is_revoked: revoked }))
     }
 
     /// Derived from the ticket's random code. A counter would repeat after a restore, and a new
@@ -277,8 +274,8 @@ impl Tx {
     ) -> Result<i64> {
         self.await_receipt(site).await?;
         let row = json!({
-            "ticket_id": site.ticket_id, "activation_id": site.id, "cluster": line.entry.cluster,
-            "product": product, "license": line.entry.license, "serial": line.entry.serial,
+            "ticket_id": site.ticket_id, "activation_id": site.id, "cluster": line.cluster,
+            "product": product, "license": line.license, "serial": line.serial,
             "line": line,
         });
         self.insert("revisions", row).await
@@ -288,7 +285,7 @@ impl Tx {
     pub(crate) async fn revisions(&mut self, site: &Activation) -> Result<Table> {
         let sql = "SELECT * FROM revisions WHERE activation_id = $1 ORDER BY id DESC LIMIT 200";
         let rows = self.all::<Revision>(sql, json!([site.id])).await?.into_iter().map(|revision| {
-            let entry = revision.line.entry;
+            let entry = revision.line;
             json!({
                 "product": revision.product, "serial": entry.serial, "license": entry.license,
                 "seats": entry.seats,
@@ -305,7 +302,7 @@ impl Tx {
 fn needs_revocation(due: &Due, history: &[Revision], now: WallTime) -> bool {
     let confirmed = history.iter().rposition(|it| it.confirmed_at.is_some()).unwrap_or(0);
     history[confirmed..].iter().any(|it| {
-        let end = it.line.entry.sold.as_ref().and_then(|sold| sold.expiration_ms);
+        let end = it.line.sold.as_ref().and_then(|sold| sold.expiration_ms);
         it.revoked || !due.ends_by(end, &it.line.model.unwrap_or_default(), now)
     })
 }
@@ -323,7 +320,7 @@ fn check_exchange(
     let Some(last) = history.last().filter(|last| !last.is_for(containers)) else {
         return Ok(Vec::new());
     };
-    let entries = history.iter().map(|it| &it.line.entry);
+    let entries = history.iter().map(|it| &it.line);
     let Some(exchange) = Exchange::since(entries.clone(), containers) else {
         return Ok(Vec::new());
     };
@@ -332,7 +329,7 @@ fn check_exchange(
     }
     // Otherwise anyone with an old request could take the new node's share away.
     let mut earlier = entries.flat_map(|entry| &entry.containers);
-    if earlier.any(|it| containers.contains(it) && !last.line.entry.containers.contains(it)) {
+    if earlier.any(|it| containers.contains(it) && !last.line.containers.contains(it)) {
         return Err(Error::Conflict(
             "This request names a node that was replaced. Make a new request.".into(),
         ));

@@ -12,8 +12,7 @@ use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use trine_activation::{
-    Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Preview, Roots,
-    Uploaded,
+    Activated, CheckIn, Contact, Deactivate, File, Offer, Offers, Preview, Roots, Uploaded,
 };
 
 use super::read_request;
@@ -175,7 +174,9 @@ async fn deactivate(
         return Err(Error::Conflict(format!("{problem} `trine license sync` sends a request.")));
     }
     tx.commit().await?;
-    Ok(Json(Offers { licenses }))
+    let mut offers = Offers::default();
+    offers.licenses = licenses;
+    Ok(Json(offers))
 }
 
 fn check_containers(containers: &[String]) -> Result<()> {
@@ -200,7 +201,7 @@ async fn sync(
     client: Client,
     Query(wishes): Query<Wishes>,
     body: Body,
-) -> Result<Json<OfferPage>> {
+) -> Result<Json<Offers>> {
     let Contact { cluster, containers, request } = read_json(body, REQUEST_BYTES_MAX).await?;
     check_containers(&containers)?;
     // An unusable request does not hold up updates for containers that are already known.
@@ -213,7 +214,7 @@ async fn sync(
     let root_key = tx.key_under(wishes.root.as_deref()).await?;
     drop(tx);
     let caller = Caller { containers: &containers, request: request.as_ref(), root_key };
-    let mut page = OfferPage::default();
+    let mut page = Offers::default();
     if let Some(after) = wishes.after {
         holdings.retain(|it| it.product > after);
         holdings.sort_by(|one, other| one.product.cmp(&other.product));
@@ -278,10 +279,8 @@ impl Tx {
         let &Caller { containers, request, root_key } = caller;
         let site = Activation { root_key, ..self.activation(holding.activation_id).await? };
         let history = self.history(&site, &holding.product).await?;
-        let is_known = history
-            .iter()
-            .flat_map(|it| &it.line.entry.containers)
-            .any(|it| containers.contains(it));
+        let is_known =
+            history.iter().flat_map(|it| &it.line.containers).any(|it| containers.contains(it));
         let Some(last) = history.last().filter(|_| is_known && !site.kind.is_local()) else {
             return Ok(None);
         };
@@ -300,13 +299,13 @@ impl Tx {
         let confirmed =
             confirmed.filter(|_| ticket.borrowed.iter().all(|it| it.activation_id != site.id));
         let first = history.iter().find(|it| it.firm_key_id.is_some());
-        let activated = Day::of(first.map_or(self.now, |it| WallTime(it.line.entry.issued_ms)));
+        let activated = Day::of(first.map_or(self.now, |it| WallTime(it.line.issued_ms)));
         let (production_reports, production_until_ms) = self.production_reported(holding).await?;
         Ok(Some(Offer {
-            license: last.line.entry.license.clone(),
+            license: last.line.license.clone(),
             package,
             problem,
-            confirmed: confirmed.map_or(0, |it| it.line.entry.serial),
+            confirmed: confirmed.map_or(0, |it| it.line.serial),
             usage_from_ms: activated.start(),
             production_reports,
             production_until_ms,

@@ -286,7 +286,7 @@ impl Tx {
                 (self.activation(holding.activation_id).await?, report.terms.issued.0);
             let is_it = |it: &Revision| match &it.package {
                 Some(File(stored)) => *stored == report.package,
-                None => it.line.entry.issued_ms == issued,
+                None => it.line.issued_ms == issued,
             };
             if !self.history(&site, &holding.product).await?.iter().any(is_it) {
                 return Err(not_imported(report));
@@ -301,13 +301,12 @@ impl Tx {
         let (history, serial) =
             (self.history(&site, &holding.product).await?, receipt.terms.serial.0);
         let signed = (serial, receipt.terms.issued.0);
-        let position =
-            history.iter().position(|it| (it.line.entry.serial, it.line.entry.issued_ms) == signed);
+        let position = history.iter().position(|it| (it.line.serial, it.line.issued_ms) == signed);
         let Some(position) = position else {
             // Unless the license was imported, the portal signed this revision and lost it.
             let last = history.last().filter(|_| history[0].firm_key_id.is_some());
             let last = last.ok_or_else(|| not_imported(receipt))?;
-            let is_new = serial >= last.line.entry.serial && last.lost < Some(signed);
+            let is_new = serial >= last.line.serial && last.lost < Some(signed);
             if is_new {
                 self.update("revisions", last.id, json!({"lost": signed})).await?;
                 self.audit("ticket.unknown_revision", ticket, json!({"serial": serial})).await?;
@@ -319,10 +318,7 @@ impl Tx {
             // The owner of a single server can sign any figures.
             let lending = history.iter().filter_map(|it| {
                 let model = it.line.model?;
-                Some((
-                    u64::from(it.line.entry.seats) + u64::from(model.overdraft),
-                    model.borrow_max_ms?,
-                ))
+                Some((u64::from(it.line.seats) + u64::from(model.overdraft), model.borrow_max_ms?))
             });
             let most = lending.fold((0, 0), |most, it| (it.0.max(most.0), it.1.max(most.1)));
             let latest = self.now.plus_millis(most.1 as i64 + 60_000);

@@ -20,14 +20,14 @@ const PROBLEMS: Labels = &[
     ("Problem", "problem"),
 ];
 
-/// Customers start with their licenses. Release 0.1.1 had the list of tickets at this path.
+/// Customers start with their licenses.
 pub(super) async fn start(visit: Visit) -> Reply {
-    if visit.is_home() {
-        home(visit).await
-    } else if visit.actor.is_seller() && visit.filter.search_text().is_some() {
+    if !visit.actor.is_seller() {
+        tickets::list(visit).await
+    } else if visit.filter.search_text().is_some() {
         search(visit).await
     } else {
-        tickets::list(visit).await
+        home(visit).await
     }
 }
 

@@ -30,15 +30,11 @@ pub(super) async fn edit(visit: Visit) -> Reply {
         editor.initial = stored(&mut tx, id).await?;
         answers = QUESTIONS.map(|it| editor.initial[it].as_str().unwrap_or_default().to_owned());
     }
-    // A script that posts the form of release 0.1.4 sends the terms, and no answers.
     let form = visit.form.as_ref();
-    let answered = form.filter(|form| form.all("runs_on").next().is_some());
-    if let Some(form) = answered {
+    if let Some(form) = form {
         answers = QUESTIONS.map(|it| form.text(it).into_owned());
-    } else if let Some(form) = form {
-        answers = [answers_for(&posted_place(form))[0].clone(), "once".into()];
     }
-    let is_current = answered.is_some_and(|form| form.text("answers") == answers.join(" "));
+    let is_current = form.is_some_and(|form| form.text("answers") == answers.join(" "));
     editor.add("", questions());
     let chosen = choice(RUNS_ON, &answers[0]).zip(choice(SOLD_AS, &answers[1]));
     if check_answers(&answers).is_err()
@@ -64,10 +60,10 @@ pub(super) async fn edit(visit: Visit) -> Reply {
         Some(form) if visit.id.is_none() && !is_current => propose(&mut editor, form, &offer),
         _ => None,
     };
-    editor.fills_new_fields = visit.id.is_none() && answered.is_some() && !is_current;
+    editor.fills_new_fields = visit.id.is_none() && form.is_some() && !is_current;
     editor.answers = Some(answers.join(" "));
     add_fields(&mut editor, &visit, &mut tx, &offer, withdrawn).await?;
-    if let Some(form) = answered {
+    if let Some(form) = form {
         let checked = check_answers(&answers);
         if checked.is_err() || !is_current || !form.bytes("update").is_empty() {
             if form.all("item").next().is_some() {
@@ -79,19 +75,14 @@ pub(super) async fn edit(visit: Visit) -> Reply {
 
     editor.fixed = json!({"unrestricted": false, "public_trial": false});
     if let Some(form) = form {
-        editor.fixed["defaults"] = match answered {
-            None => posted_place(form),
-            Some(_) => place(&editor.initial, runs_on, &answers[0]),
-        };
+        editor.fixed["defaults"] = place(&editor.initial, runs_on, &answers[0]);
         // An empty field removes the text. A form without the field keeps it.
         if form.all("activation_instructions").next().is_some() {
             editor.fixed["activation_instructions"] = "".into();
         }
     }
     let mut input: Value = editor.input()?;
-    if answered.is_some() {
-        editor.check(check_kind_of_sale(&input["defaults"], &answers[1]))?;
-    }
+    editor.check(check_kind_of_sale(&input["defaults"], &answers[1]))?;
     if let Some(fields) = input.as_object_mut() {
         fields.retain(|name, _| !QUESTIONS.contains(&name.as_str()));
     }
@@ -168,11 +159,6 @@ fn place(stored: &Value, runs_on: RunsOn, answer: &str) -> Value {
     } else {
         json!({"hosting": answer})
     }
-}
-
-fn posted_place(form: &Form) -> Value {
-    let posted = |term: &str| form.all(&format!("defaults.{term}")).find(|it| !it.is_empty());
-    PLACE_TERMS.into_iter().map(|term| (term, json!(posted(term)))).collect()
 }
 
 /// Proposes a term for a new product's place. Returns the proposal for other places if the form

@@ -152,10 +152,6 @@ impl Visit {
         format!("{}?{query}", self.uri.path())
     }
 
-    pub(super) fn is_home(&self) -> bool {
-        self.uri.path() == "/" && self.uri.query().is_none() && self.actor.is_seller()
-    }
-
     /// The navigation entry that this page belongs to.
     pub(super) fn section(&self) -> &'static str {
         match self.uri.path().split('/').nth(1).unwrap_or_default() {

@@ -59,7 +59,7 @@ impl World {
         let has_move = ticket["moves_used"].as_u64() < ticket["terms"]["moves"].as_u64();
         let (code, used) = (ticket["code"].as_str()?, self.model.used.get(&(index, site)));
         let used = json!({"used": {"units": used.copied().min(sale.terms.units)}});
-        let portal = trine_activation::Portal::new(&self.seller(index).url, None).unwrap();
+        let portal = trine_activation::Portal::new(&self.seller(index).url, None, None).unwrap();
         match step {
             Consume(.., units) => return self.consume(index, site, units).await,
             ConsumeOffline(.., units) => {
@@ -139,7 +139,7 @@ impl World {
             self.servers.insert(site, Cluster::form(&self.time).await);
         }
         let (code, address) = (self.tickets[index]["code"].as_str()?, self.address(index));
-        let portal = trine_activation::Portal::new(&self.seller(index).url, None).unwrap();
+        let portal = trine_activation::Portal::new(&self.seller(index).url, None, None).unwrap();
         let done = match self.servers.get(&site) {
             None => self
                 .attempt(async || self.store(site, 0).activate(code, &address).await)

@@ -197,7 +197,7 @@ impl Vendor {
 
     pub(super) async fn new_root(&mut self, firm: u32) {
         let dir = VendorDir::new(self.key_dir(self.roots.len()));
-        dir.create_at(Cost::Minimal, "ACME", FirmCode(firm), PASSPHRASE, Existing::Keep).unwrap();
+        dir.create(Cost::Minimal, "ACME", FirmCode(firm), PASSPHRASE, Existing::Keep).unwrap();
         let file = std::fs::read(dir.root_file()).unwrap();
         self.roots.push((VendorRoot::decode(&file).unwrap(), file));
         self.import(self.roots.len() - 1).await;

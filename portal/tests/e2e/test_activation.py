@@ -288,6 +288,14 @@ def test_racing_clusters_get_one_license(site, foreign_request):
     assert site.post("sync", json=stranger).json() == {"licenses": []}
 
 
+def test_a_site_that_takes_no_bundle_is_told_to_upgrade_for_a_suite(site):
+    suite = site.api.product(includes=[site.api.product()["id"]])
+    ticket, request = site.api.ticket(suite), encoded(site.request)
+    assert "Upgrade trine" in site.redeem(ticket["code"], request).json()["message"]
+    assert site.delivery(ticket) == "open"
+    assert site.redeem(ticket["code"], request, params={"bundle": "true"}).ok
+
+
 def test_bad_requests_cost_nothing_and_guesses_are_limited(site):
     ticket, request = site.api.ticket(), encoded(site.request)
     for bad in ("", "?", request[:400], encoded(site.vendor / "vendor.root")):

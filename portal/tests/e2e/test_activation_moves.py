@@ -128,14 +128,14 @@ def test_a_move_does_not_restart_a_trial(old, new):
     assert new.shown(new.activate(ticket))["expiration"].startswith(day(10))
 
 
-def test_a_client_without_bundles_gets_a_suite_license_by_license(old):
+def test_a_suite_is_confirmed_license_by_license(old):
     api, viewer = old.api, old.api.product()
     suite = api.product(includes=[viewer["id"]])
     ticket = api.ticket(suite)
     old.cluster.run("trust", "add", old.vendor / "vendor.root")
+    old.install(old.redeem(ticket["code"], encoded(old.request), params={"bundle": "true"}).json())
     for product in (suite, viewer):
         assert old.delivery(ticket) != "confirmed"
-        old.install(old.redeem(ticket["code"], encoded(old.request)).json())
         old.post("upload", data=old.write("license", "receipt", product["name"]).read_bytes())
     assert old.delivery(ticket) == "confirmed"
 

@@ -174,10 +174,10 @@ def test_the_form_proposes_a_limit_and_the_api_has_none(api, hosting, limit):
     assert "machine_changes" not in earlier["defaults"]
     assert not re.search(field, session.get(f"{url}/{earlier['id']}").text)
     form = {"item": name, "name": name, "product_group_id": earlier["product_group_id"]}
-    answers = {"runs_on": "machine", "sold_as": "once", "csrf": session.csrf}
-    form["defaults.machine_changes"] = re.search(field, session.post(f"{url}/new", answers).text)[1]
-    # Release 0.1.4 had this form, which proposed the limit for every place.
-    form |= {"defaults.hosting": hosting, "csrf": session.csrf}
+    answers = {"runs_on": hosting, "sold_as": "once", "csrf": session.csrf}
+    proposed = re.search(field, session.post(f"{url}/new", answers).text)
+    form |= answers | {"answers": f"{hosting} once"}
+    form["defaults.machine_changes"] = proposed[1] if proposed else ""
     assert session.post(f"{url}/new", form).ok
     assert api.get("products", q=name)["items"][0]["defaults"].get("machine_changes") == limit
     api.product(expect=422, defaults={"hosting": hosting, "machine_changes": 1001})

@@ -106,6 +106,7 @@ def test_spreadsheet_files_and_the_export_give_the_same_tickets(tmp_path):
     for name, content in {
         "export": expected,
         "german": f"Sales;;\n\n{german};;\n".replace("\n", "\r\n").encode("cp1252"),
+        "marked": f"sep=;\n{german};;\n;;\n".replace("\n", "\r\n").encode("utf-8-sig"),
         "unicode": SALES.replace(",", "\t")
         .replace("paid_through", "Paid Through")
         .encode("utf-16"),

@@ -196,15 +196,13 @@ def test_saving_an_unusual_product_changes_nothing(catalog, form, fields):
     assert saved(catalog, form, {"Item": product["item"]}) == product
 
 
-def test_the_released_form_still_saves_and_keeps_the_instructions(catalog):
-    product, admin = catalog.api.product(activation_instructions="Mine"), Reader(catalog, "admin")
+def test_a_form_without_the_answers_saves_nothing(catalog):
+    product, admin = catalog.api.product(), Reader(catalog, "admin")
     fields = {it: product[it] for it in ("item", "name", "product_group_id")}
-    terms = {"hosted": "enterprise", "seats": 7, "subscription": "monthly", "notice_days": 3}
-    fields |= {f"defaults.{name}": it for name, it in terms.items()} | {"defaults.hosting": ""}
-    url = f"{catalog.url}/products/{product['id']}"
-    assert admin.session.post(url, fields | {"csrf": admin.session.csrf}).ok
-    after = catalog.api.get(f"products/{product['id']}")
-    assert (after["defaults"], after["activation_instructions"]) == (terms, "Mine")
+    fields |= {"defaults.seats": 7, "defaults.hosting": "machine", "csrf": admin.session.csrf}
+    reply = admin.session.post(f"{catalog.url}/products/{product['id']}", fields)
+    assert "Choose where the license runs." in reply.text
+    assert catalog.api.get(f"products/{product['id']}")["defaults"] == product["defaults"]
 
 
 def test_the_home_page_searches_and_shows_problems_and_activity(shop):

@@ -77,17 +77,19 @@ pub struct Account {
     pub vendor_root: File,
 }
 
-#[doc(hidden)]
 impl Portal {
+    /// Starts a sign-in.
     pub async fn sign_in(&self, request: &SignInRequest) -> Result<SignInStarted, Failure> {
         self.call(self.post("sign-in").json(request)).await
     }
 
+    /// Asks whether the user has approved it.
     pub async fn sign_in_status(&self, device_code: &str) -> Result<SignInStatus, Failure> {
         let body = DeviceCode { device_code: device_code.to_owned() };
         self.call(self.post("sign-in/status").json(&body)).await
     }
 
+    /// Removes the device from its account.
     pub async fn sign_out(&self, device_code: &str) -> Result<(), Failure> {
         let body = DeviceCode { device_code: device_code.to_owned() };
         self.send(self.post("sign-out").json(&body)).await.map(drop)

@@ -114,8 +114,9 @@ impl Importer {
         if directive.has_open_quote {
             self.note(Impact::Wider, "a quotation mark is not closed; check the result");
         }
-        if directive.has_guessed_encoding {
-            self.note(Impact::Changed, "the line is not UTF-8 and was read as Windows-1252");
+        if let Some(encoding) = directive.guessed_encoding {
+            let why = format!("the file is not UTF-8 and was read as {encoding}; check the names");
+            self.note(Impact::Changed, why);
         }
         if directive.has_inline_comment && matches!(kind, Kind::Group(_)) {
             self.note(Impact::Changed, "the words after # were read as a comment, not as members");

@@ -1,8 +1,5 @@
 //! Splits an options file into directives: encodings, comments, quotes and continuations.
 
-/// Windows-1252 from 0x80 to 0x9f. The rest of it equals Latin-1.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
-
 /// One logical line.
 #[derive(Debug, Default)]
 pub(super) struct Directive {
@@ -16,21 +13,18 @@ pub(super) struct Directive {
     pub(super) continuations: Vec<(u32, String)>,
     pub(super) has_inline_comment: bool,
     pub(super) has_open_quote: bool,
-    /// A word was not valid UTF-8.
-    pub(super) has_guessed_encoding: bool,
+    /// The file's code page, if a word depends on that guess.
+    pub(super) guessed_encoding: Option<&'static str>,
 }
 
 pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
-    let bytes = input::to_utf8(bytes);
+    let input::Text { text: file, guessed } = input::to_text(bytes);
     // Classic Mac OS ends lines with CR alone.
-    let lines = bytes.split(|byte| *byte == b'\n');
-    let lines = lines.flat_map(|line| line.trim_ascii_end().split(|byte| *byte == b'\r'));
+    let lines = file.split('\n').flat_map(|line| line.trim_ascii_end().split('\r'));
     let (mut directives, mut current) = (Vec::new(), Directive::default());
-    for (number, raw) in (1..).zip(lines.chain([&[][..]])) {
-        let utf8 = str::from_utf8(raw);
-        let text = utf8.map_or_else(|_| raw.iter().map(windows_1252).collect(), str::to_owned);
+    for (number, text) in (1..).zip(lines.chain([""])) {
         // Concatenated files have marks in the middle, and DOS editors end with Ctrl-Z.
-        let text = common::text::without_invisible(&text).replace('\u{1a}', "");
+        let text = common::text::without_invisible(text).replace('\u{1a}', "");
         let continued = text.trim_end().strip_suffix('\\');
         let known = current.words.len();
         if known == 0 {
@@ -42,18 +36,14 @@ pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
         {
             current.continuations.push((number, word.clone()));
         }
-        current.has_guessed_encoding |=
-            utf8.is_err() && !current.words[known..].iter().all(|word| word.is_ascii());
+        if !current.words[known..].iter().all(|word| word.is_ascii()) {
+            current.guessed_encoding = guessed;
+        }
         if continued.is_none() && !current.words.is_empty() {
             directives.push(std::mem::take(&mut current));
         }
     }
     directives
-}
-
-fn windows_1252(byte: &u8) -> char {
-    let special = byte.checked_sub(0x80).and_then(|index| WINDOWS_1252.chars().nth(index.into()));
-    special.unwrap_or(char::from(*byte))
 }
 
 impl Directive {

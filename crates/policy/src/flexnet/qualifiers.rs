@@ -41,7 +41,6 @@ impl Feature {
 
 /// A license that a qualified feature stands for.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct Mapping {
     pub(super) text: String,
     feature: Feature,

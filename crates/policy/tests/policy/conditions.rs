@@ -14,7 +14,7 @@ pub(crate) fn ask_in(
     version: &str,
 ) -> Explanation {
     let (vendor, version) = (Some(FirmCode(firm)), Version::parse(version).ok());
-    policy::explain_in(
+    policy::explain(
         policy,
         &who(user),
         &product(name),
@@ -69,7 +69,8 @@ fn an_exception_to_an_allow_rule_leaves_the_product_closed() {
 fn overridden_timeouts_and_restricted_versions_are_reported() {
     let text = "[[idle]]\ntimeout = '1h'\n[[idle]]\nusers = 'sam'\ntimeout = '8h'";
     let lines = |text: &str| {
-        let found = policy::warnings(&policy::parse(text).unwrap(), &Policy::default(), &[].into());
+        let found =
+            policy::warnings(&policy::parse(text).unwrap().0, &Policy::default(), &[].into());
         Vec::from_iter(found.iter().map(|warning| warning.line))
     };
     assert_eq!(lines(text), [3]);
@@ -79,9 +80,9 @@ fn overridden_timeouts_and_restricted_versions_are_reported() {
 
 #[test]
 fn only_new_keys_need_a_higher_level() {
-    assert_eq!(policy::parse(EXAMPLE).unwrap().level(), Level::TWO);
+    assert_eq!(policy::parse(EXAMPLE).unwrap().0.level(), Level::TWO);
     let all_keys = EXAMPLE.replace("#> ", "");
-    assert_eq!(policy::parse(&all_keys).unwrap().level(), Level::FOUR);
-    let with_all = policy::parse(&all_keys.replace("[[min_ttl]]\nttl = \"5m\"", "")).unwrap();
+    assert_eq!(policy::parse(&all_keys).unwrap().0.level(), Level::FOUR);
+    let with_all = policy::parse(&all_keys.replace("[[min_ttl]]\nttl = \"5m\"", "")).unwrap().0;
     assert_eq!((with_all.level(), with_all.time_zone()), (Level::THREE, Some("Europe/Berlin")));
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use policy::{Compiled, Who};
+use policy::{Compiled, Context, Who};
 
 use crate::{EXAMPLE, ask, check, compile, product, who};
 
@@ -50,7 +50,7 @@ fn subnets_match_both_address_families() {
 
 #[test]
 fn a_directory_name_is_never_a_pattern() {
-    let mut policy = policy::parse("[groups.g]\nldap = 'g'\n[[allow]]\ngroups = 'g'").unwrap();
+    let mut policy = policy::parse("[groups.g]\nldap = 'g'\n[[allow]]\ngroups = 'g'").unwrap().0;
     policy.directory.insert("g".into(), vec!["*".into(), "Bob".into()]);
     check(&Compiled::new(Arc::new(policy)), "cad", &["bob"], &["eve"]);
 }
@@ -67,7 +67,7 @@ fn borrowing_and_authentication_have_their_own_rules() {
     assert!(borrow("student-1", 1).unwrap_err().contains("not permitted"));
     check(&policy, "solver", &[], &["alice"]);
     let proved = Who { user_authenticated: true, ..who("alice") };
-    assert!(policy::explain(&policy, &proved, &product("solver")).allowed);
+    assert!(policy::explain(&policy, &proved, &product("solver"), Context::default()).allowed);
 }
 
 #[test]

@@ -59,7 +59,7 @@ fn limits_are_enforced() {
 
 #[test]
 fn warnings_cover_products_capacity_and_unsynced_groups() {
-    let policy = parse(&EXAMPLE.replace("# ldap", "ldap")).unwrap();
+    let policy = parse(&EXAMPLE.replace("# ldap", "ldap")).unwrap().0;
     let capacities = [("cad-pro".into(), Some(3)), ("solver2".into(), None)].into();
     let found = policy::warnings(&policy, &Policy::default(), &capacities);
     assert_eq!(found.len(), 3);

@@ -8,8 +8,13 @@ use crate::{ask, check, compile, product, who};
 
 const SITE: &str = include_str!("site.opt");
 
+fn convert(bytes: &[u8]) -> Result<flexnet::Import, Vec<policy::Problem>> {
+    let source = flexnet::Source { bytes, ..flexnet::Source::default() };
+    flexnet::import(&[source], &[]).map_err(|(_, problems)| problems)
+}
+
 pub(crate) fn import(bytes: impl AsRef<[u8]>) -> (Compiled, Vec<(u32, Impact)>) {
-    let import = flexnet::import(bytes.as_ref()).unwrap();
+    let import = convert(bytes.as_ref()).unwrap();
     (compile(&import.policy.source), import.notes.iter().map(|it| (it.line, it.impact)).collect())
 }
 
@@ -46,7 +51,7 @@ fn all_groups_limits_each_group_without_its_own_line() {
 fn exceptions_cannot_multiply_without_limit() {
     let users: String = (0..1_001).map(|user| format!("MAX 2 cad USER u{user}\n")).collect();
     let text = users + &"MAX 1 cad USER *\n".repeat(1_001);
-    assert!(flexnet::import(text.as_bytes()).unwrap_err()[0].message.contains("too many"));
+    assert!(convert(text.as_bytes()).unwrap_err()[0].message.contains("too many"));
 }
 
 #[test]
@@ -91,6 +96,9 @@ fn encodings_and_line_endings_do_not_matter() {
     let (policy, notes) = import(b"# B\xfcro\nEXCLUDE cad USER milo\x9a \\");
     assert_eq!(notes, [(2, Changed)]);
     check(&policy, "cad", &["milo"], &["miloš"]);
+    let (policy, notes) = import(b"EXCLUDE cad USER \xc8\xe2\xe0\xed\xee\xe2\r\n");
+    assert_eq!(notes, [(1, Changed)]);
+    check(&policy, "cad", &["ivanov"], &["Иванов"]);
 }
 
 #[test]
@@ -206,7 +214,7 @@ fn includeall_closes_every_product() {
 
 #[test]
 fn a_license_file_is_refused() {
-    assert!(flexnet::import(b"SERVER host ANY 27000\nVENDOR cad\n").is_err());
+    assert!(convert(b"SERVER host ANY 27000\nVENDOR cad\n").is_err());
 }
 
 #[test]
@@ -215,7 +223,7 @@ fn a_group_name_is_shortened_if_its_label_or_suffix_does_not_fit() {
     let text = format!("GROUP {name} ann\nHOST_GROUP {name} ws1\nINCLUDE cad GROUP {name}\n");
     let source = flexnet::Source { name: "a.opt", bytes: text.as_bytes(), ..Default::default() };
     for files in 1..=2 {
-        let imported = flexnet::import_all(&vec![source; files]).unwrap().policy;
+        let imported = flexnet::import(&vec![source; files], &[]).unwrap().policy;
         assert_eq!(imported.groups.len(), 2 * files);
         crate::check(&crate::compile(&imported.source), "cad", &["ann pc"], &["bob ws1"]);
     }

@@ -26,7 +26,7 @@ fn explain(policy: &Compiled, user: &str) -> Explanation {
 fn import(text: &str, mappings: &[&str]) -> Result<Import, Problem> {
     let source = Source { bytes: text.as_bytes(), vendor: Some(FirmCode(7)), ..Source::default() };
     let mappings: Vec<_> = mappings.iter().map(|it| Mapping::parse(it).unwrap()).collect();
-    flexnet::import_mapped(&[source], &mappings).map_err(|(_, mut all)| all.remove(0))
+    flexnet::import(&[source], &mappings).map_err(|(_, mut all)| all.remove(0))
 }
 
 #[test]
@@ -47,11 +47,6 @@ fn a_license_does_not_open_a_closed_product() {
 }
 
 #[test]
-fn the_parser_without_licenses_refuses_them() {
-    assert_eq!(policy::parse(KEPT).unwrap_err()[0].line, 2);
-}
-
-#[test]
 fn other_rules_and_selectors_are_refused() {
     for (rule, expected) in [
         ("[[max]]\nlicenses = ['7:1:2']\nseats = 1", "applies to whole products"),
@@ -62,7 +57,7 @@ fn other_rules_and_selectors_are_refused() {
         ("[[deny]]\nlicenses = ['Premium']", "FIRM:PRODUCT:TMR"),
         ("[[deny]]\nlicense = '7:1:2'", "did you mean"),
     ] {
-        let problem = policy::parse_with_licenses(rule).unwrap_err().remove(0);
+        let problem = policy::parse(rule).unwrap_err().remove(0);
         assert!(problem.line == 2 && problem.message.contains(expected), "{rule}: {problem}");
     }
 }

@@ -15,7 +15,7 @@ use policy::{Compiled, Explanation, Who};
 const EXAMPLE: &str = include_str!("../../../../deploy/policy.example.toml");
 
 fn compile(text: &str) -> Compiled {
-    let (policy, licenses) = policy::parse_with_licenses(text).unwrap();
+    let (policy, licenses) = policy::parse(text).unwrap();
     Compiled::with_licenses(Arc::new(policy), licenses)
 }
 
@@ -32,7 +32,7 @@ fn who(text: &str) -> Who<'_> {
 }
 
 fn ask(policy: &Compiled, name: &str, requester: &str) -> Explanation {
-    policy::explain(policy, &who(requester), &product(name))
+    policy::explain(policy, &who(requester), &product(name), policy::Context::default())
 }
 
 #[track_caller]

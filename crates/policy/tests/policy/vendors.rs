@@ -19,7 +19,7 @@ fn import_all(files: [(&str, Option<u32>); 2]) -> (Compiled, Vec<Impact>) {
         vendor: firm.map(FirmCode),
         format: None,
     });
-    let import = flexnet::import_all(&sources).unwrap();
+    let import = flexnet::import(&sources, &[]).unwrap();
     (compile(&import.policy.source), import.notes.iter().map(|note| note.impact).collect())
 }
 
