@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-pub use admin::global::Global;
+use admin::global::Global;
 use clap::{Parser, Subcommand};
 use common::exit;
 use server::version;
@@ -107,8 +107,8 @@ pub enum Verb {
     Completions(commands::completions::Completions),
     Man(commands::man::Man),
     Proof(commands::proof::Proof),
-    #[command(flatten)]
     Products(commands::products::Products),
+    Why(Box<commands::why::Why>),
     Borrow(commands::borrow::Borrow),
     Return(commands::borrow::Return),
     Lmstat(commands::lmstat::Lmstat),

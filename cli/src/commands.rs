@@ -36,8 +36,9 @@ pub mod units;
 pub mod up;
 pub mod usage;
 pub mod vendor;
-mod why;
+pub(crate) mod why;
 
+use admin::call::Call;
 use admin::terminal::Console;
 use admin::world::World;
 use common::exit::Exit;
@@ -45,16 +46,6 @@ use common::failure::Failure;
 use common::text::product_name;
 
 use crate::args::{Cli, Verb};
-
-// Paths of releases 0.1.0 and 0.1.1.
-#[doc(hidden)]
-pub use admin::call::Call;
-#[cfg(unix)]
-#[doc(hidden)]
-pub use {
-    server::{balancer, node},
-    tools::{bench, demo, drill},
-};
 
 /// Does what the command line asks.
 pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
@@ -95,6 +86,7 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Device(device) => device.run(&call),
         Verb::Units(units) => units.run(&call),
         Verb::Products(products) => products.run(&call),
+        Verb::Why(why) => why.run(&call),
         Verb::Seats(seats) => seats.run(&call),
         Verb::Usage(usage) => usage.run(&call),
         Verb::Man(man) => man.run(&call),

@@ -20,19 +20,6 @@ use clap::{CommandFactory, FromArgMatches, Parser};
 
 use crate::args::{Cli, RunOnly};
 
-// Paths of releases 0.1.0 and 0.1.1.
-#[cfg(unix)]
-#[doc(hidden)]
-pub use ::devcluster;
-#[doc(hidden)]
-pub use {
-    self::commands as verb,
-    ::server::{process as server, version},
-    admin::{connection as online, context, report, terminal as console, usage, world},
-    common::{dates, exit, failure, files},
-    vendor::{directory as vendor_dir, passphrase},
-};
-
 /// Parses the command line, does what it asks, says how it went.
 pub fn main(world: World) -> ExitCode {
     if let Some(exit) = supervisor::internal_main() {

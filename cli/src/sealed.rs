@@ -1,5 +1,7 @@
 //! Files sealed to an operator's key: the age format, which the `age` tool reads too.
 
+#![expect(deprecated, reason = "backup keys are X25519 keys")]
+
 use std::fs::File;
 use std::io::{BufReader, Cursor, Read, Write};
 use std::path::{Path, PathBuf};
@@ -173,7 +175,9 @@ impl Key {
                 let lines = text.lines().map(str::trim);
                 let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
                 let identities = lines
-                    .map(|line| x25519::Identity::from_str(line).map_err(|_| no_key()))
+                    // Bech32 has no case, but the library takes only capitals.
+                    .map(|line| Zeroizing::new(line.to_ascii_uppercase()))
+                    .map(|line| x25519::Identity::from_str(&line).map_err(|_| no_key()))
                     .map(|parsed| parsed.map(|known| Box::new(known) as Box<dyn age::Identity>))
                     .collect::<Result<Vec<_>, _>>()?;
                 if identities.is_empty() { Err(no_key()) } else { Ok(identities) }
@@ -208,10 +212,9 @@ fn refused(path: &Path, error: &DecryptError) -> Failure {
             return Failure::refused("WRONG_KEY", format!("{name} cannot be decrypted"))
                 .next(format!("the passphrase is wrong, or {damaged}"));
         }
-        DecryptError::InvalidMac | DecryptError::InvalidHeader => damaged,
         DecryptError::UnknownFormat => "it is not an age file",
-        DecryptError::Io(_) => damaged,
         DecryptError::ExcessiveWork { .. } => "its passphrase work factor is too high",
+        _ => damaged,
     };
     Failure::refused("BACKUP_REFUSED", format!("{name} cannot be opened: {why}"))
 }

@@ -123,7 +123,7 @@ impl Selection {
     /// The typed zone, or else the site's, or else this host's.
     pub(crate) async fn time_zone(&self, app: &Arc<App>) -> Result<TimeZone, String> {
         if !self.zone.trim().is_empty() {
-            return reports::time_zone(self.zone.trim());
+            return common::dates::time_zone(self.zone.trim());
         }
         let operator = app.connection.operator();
         let read = |_| async move { admin::policy::time_zone(&operator).await };
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn the_last_day_is_included_in_the_chosen_zone() {
-        let (day, zone) = ("1970-01-02", reports::time_zone("+02:00").unwrap());
+        let (day, zone) = ("1970-01-02", common::dates::time_zone("+02:00").unwrap());
         let selection = Selection { from: day.into(), through: day.into(), ..Selection::default() };
         let query = selection.parse(0, zone).unwrap();
         let hours = [query.from, query.to].map(|time| time.unwrap().0 / 3_600_000);

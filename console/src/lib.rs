@@ -51,7 +51,6 @@ pub struct Config {
     /// The provider for single sign-on.
     pub oidc: Option<Oidc>,
     /// When denials and units need attention.
-    #[doc(hidden)]
     pub thresholds: notify::Thresholds,
 }
 

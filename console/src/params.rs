@@ -133,7 +133,7 @@ fn is_sort(name: &str) -> bool {
 }
 
 fn is_position(name: &str) -> bool {
-    matches!(name, "page" | "cursor") || name.ends_with(".page")
+    name == "cursor" || name.ends_with(".page")
 }
 
 #[cfg(test)]

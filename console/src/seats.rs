@@ -108,14 +108,13 @@ impl Seats {
         cache.get(&format!("{request:?}"), |_| Self::read(app.clone(), request)).await
     }
 
-    async fn read(app: Arc<App>, mut request: ListSeatsRequest) -> Result<Self, Failure> {
+    async fn read(app: Arc<App>, request: ListSeatsRequest) -> Result<Self, Failure> {
         let (operator, unread) = (app.connection.operator(), |it| app.connection.unread(&it));
-        let (mut page, mut queue) = list(&operator, &request).await.map_err(unread)?;
-        let name = format!("{}{}", request.user, request.name_prefix);
-        if !name.is_empty() && !page.filters_names {
-            // A leader of release 0.1.1 has no index.
-            request.search = name;
-            (page, queue) = list(&operator, &request).await.map_err(unread)?;
+        let (page, queue) = list(&operator, &request).await.map_err(unread)?;
+        let is_by_name = !request.user.is_empty() || !request.name_prefix.is_empty();
+        if is_by_name && !page.filters_names {
+            let what = "the leader is too old to search by name";
+            return Err(Failure::refused("UNKNOWN_CALL", what).next("upgrade the nodes"));
         }
         let reservations = match request.product.as_str() {
             "" => Vec::new(),

@@ -166,10 +166,9 @@ impl<'a, T: Copy> Table<'a, T> {
         }
     }
 
-    /// From 1. Addresses of earlier releases have `page` without a table's id.
+    /// From 1.
     fn page(&self) -> usize {
-        let number = |name: &str| self.params.get(name).parse::<usize>().ok();
-        let page = number(&format!("{}.page", self.id)).or_else(|| number("page"));
+        let page = self.params.get(&format!("{}.page", self.id)).parse::<usize>();
         page.unwrap_or(1).clamp(1, self.rows.len().div_ceil(ROWS_MAX).max(1))
     }
 }
@@ -219,7 +218,6 @@ mod tests {
     #[test]
     fn a_page_that_does_not_exist_is_the_nearest_one() {
         assert_eq!(numbers("t.page=99"), [100, 101]);
-        assert_eq!(numbers("page=3"), [100, 101]);
         assert_eq!(numbers("t.page=0"), numbers("t.page=x"));
     }
 }

@@ -64,7 +64,7 @@ struct Listed {
 
 impl Account {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             match self.action {
                 Action::List => list(call, &connection).await?,

@@ -108,7 +108,7 @@ impl Acquire {
         if self.save_proof.is_some() && self.wish.products.len() > 1 {
             return Err(Failure::usage("--save-proof takes a request for one product"));
         }
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = self.wish.pinned.connect(call, self.release_secret).await?;
             let secret = connection.client.release_secret();
             if self.name.id.is_some() && secret != self.release_secret {

@@ -69,7 +69,7 @@ impl Agent {
         let config = self.config()?;
         process::log_to_stderr(LogStyle { level: "info", json: call.global.json })?;
         // One thread, because handing a call between threads costs more than relaying it.
-        admin::connection::runtime()?.block_on(async {
+        admin::connection::block_on(async {
             tokio::spawn(trine_os::watchdog::run());
             let ending = Ending::listen(false)?;
             // SIGHUP must not end the agent.

@@ -118,7 +118,7 @@ impl Borrow {
         let request = self.user.iter().fold(request, |request, user| request.user(user));
         let request = self.project.iter().fold(request, |request, name| request.project(name));
         let request = request.version(&self.version.unwrap_or_default()).features(self.features);
-        let shown = Shown::from(connection::runtime()?.block_on(async {
+        let shown = Shown::from(connection::block_on(async {
             let connection = self.pinned.connect(call, None).await?;
             let borrowed = if self.extend {
                 connection.client.extend_borrowed(&product, period, &store).await
@@ -154,7 +154,7 @@ fn list(call: &Call, store: &Store) -> Result<Exit, Failure> {
 impl Return {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let (product, store) = (&self.product, Store::from_env().map_err(Failure::usage)?);
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = self.pinned.connect(call, None).await?;
             let returned = connection.client.return_borrowed(product, &store).await;
             returned.map_err(|error| failed(&connection, &error))

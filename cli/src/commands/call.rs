@@ -56,7 +56,7 @@ impl CallFunction {
         let portal =
             self.portal.as_ref().map(|it| local::open_portal(it, self.portal_ca.as_deref()));
         let (portal, input) = (portal.transpose()?, self.input()?);
-        let output = connection::runtime()?.block_on(async {
+        let output = connection::block_on(async {
             let products = std::slice::from_ref(&self.product);
             let connection = connect(call, &self.pinned, products, &[]).await?;
             let Product { name, version, count } = &self.product;

@@ -102,7 +102,7 @@ impl Cluster {
         {
             return command.rehearse(call);
         }
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             // Not before it is known that there is somebody to ask.
             let target = || Target::resolve(&call.global, Purpose::Operator);
             match self.action {

@@ -54,7 +54,7 @@ enum Action {
 
 impl Device {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             match self.action {
                 Action::Issue(issue) => issue.run(call).await,
                 Action::Provision(provision) => provision.run(call).await,

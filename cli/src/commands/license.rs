@@ -152,7 +152,7 @@ struct Shown<'a> {
 
 impl License {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator);
             match self.action {
                 Action::Activate(activate) => activate.run(call, &connection.await?).await,
@@ -249,13 +249,13 @@ async fn list(
     account: Option<AccountName>,
 ) -> Result<Exit, Failure> {
     let operator = admin::accounts::operator(connection, account.as_ref()).await?;
-    // The status tells this cause from others only by its reason, in every release.
+    // The status tells this cause from others only by its reason.
     let lacks_shares =
         |it: &report::License| it.reason.as_ref().is_some_and(|why| why.contains(" shares live "));
     let (hidden, licenses): (Vec<_>, Vec<_>) =
         installed(connection, &operator).await?.into_iter().partition(lacks_shares);
     let unread = |error| connection.unread(&error);
-    let validity = validity::fetch_as(&operator).await.map_err(unread)?;
+    let validity = validity::fetch(&operator).await.map_err(unread)?;
     let listed = Listed {
         licenses: roots::fetch(&operator, &licenses, &validity).await.map_err(unread)?,
         hidden: hidden.into_iter().map(|license| license.id).collect(),
@@ -269,7 +269,7 @@ page.is_single_server = is_single;
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",
             ),
             ([], _) => {}
-            (licenses, _) => report::license_table_with(licenses, &validity, false, page),
+            (licenses, _) => report::license_table(licenses, &validity, false, page),
         }
         PendingUpdate::show_all(&listed.pending_updates, page);
         roots::show(&listed.licenses, page);
@@ -288,7 +288,7 @@ impl Show {
         let licenses = matching(connection, &self.license).await?;
         let operator = connection.operator().only(&self.license);
         let unread = |error| connection.unread(&error);
-        let validity = validity::fetch_as(&operator).await.map_err(unread)?;
+        let validity = validity::fetch(&operator).await.map_err(unread)?;
         let mut pending_updates = PendingUpdate::list(&validity);
         pending_updates.retain(|update| licenses.iter().any(|shown| shown.id == update.license));
         let shown = Shown {
@@ -298,7 +298,7 @@ impl Show {
         let is_single = admin::doctor::single_server::is_reached(connection).await;
         call.console.result(&shown, |page| {
             page.is_single_server = is_single;
-            shown.licenses.iter().for_each(|it| it.as_counted().show_with(&validity, page));
+            shown.licenses.iter().for_each(|it| it.as_counted().show(&validity, page));
             roots::show(&shown.licenses, page);
             shown.pending_updates.iter().for_each(|update| update.show(page));
         })?;

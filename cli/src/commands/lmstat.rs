@@ -6,7 +6,7 @@ mod servers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use admin::connection::{Connection, runtime};
+use admin::connection::{Connection, block_on};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -75,7 +75,7 @@ impl Lmstat {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let lines = match self.release {
             true => vec![layout::version()],
-            false => runtime()?.block_on(self.report(call)).inspect_err(|failure| {
+            false => block_on(self.report(call)).inspect_err(|failure| {
                 // Scripts look for this on stdout, and rarely at the exit code.
                 let line = match failure.reason() {
                     "UNKNOWN_PRODUCT" => layout::NO_SUCH_FEATURE,

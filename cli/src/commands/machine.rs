@@ -94,7 +94,7 @@ struct Invite {
 
 impl Machine {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             let (operator, failed) = (connection.operator(), |error| connection.failed(&error));
             match self.action {

@@ -10,7 +10,7 @@ mod revoke;
 
 use std::path::{Path, PathBuf};
 
-use admin::authority::{issue_to, unix_time, validity, write_pair};
+use admin::authority::{create_authority, issue, open_authority, unix_time, validity, write_pair};
 use admin::certificates;
 use admin::terminal::Tone;
 use admin::world::World;
@@ -24,10 +24,6 @@ use pki::{Authority, Identity, Profile, Restricted, Role};
 use serde::Serialize;
 
 use super::Call;
-
-// Paths of releases 0.1.0 and 0.1.1.
-#[doc(hidden)]
-pub use admin::authority::{Certificate, certify, create_authority, issue, open_authority};
 
 /// Create a cluster CA and issue, renew and revoke certificates
 ///
@@ -201,7 +197,7 @@ impl Pki {
             Action::List(list) => return list.run(call),
             Action::Renew(renew) => return renew.run(call),
             Action::Autorenew(renew) => {
-                return admin::connection::runtime()?.block_on(renew.run(call));
+                return admin::connection::block_on(renew.run(call));
             }
             Action::Revoke(revoke) => return revoke.run(call),
             Action::Revoked(revoked) => return revoked.run(call),
@@ -254,7 +250,7 @@ impl Issue {
         let (dir, existing) = (&terms.place.dir, Existing::forced(terms.place.force));
         let (identity, validity) = (identity.map_err(Failure::usage)?, validity(terms.days, world));
         let authority = terms.place.open_to_issue(&identity.file_stem())?;
-        let files = issue_to(&authority, dir, &identity, &hosts, validity, existing)?;
+        let files = issue(&authority, dir, &identity, &hosts, validity, existing)?;
         written(dir, &files, identity.to_string(), terms.days, &authority, world)
     }
 }

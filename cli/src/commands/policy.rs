@@ -8,7 +8,7 @@ mod sync;
 
 use std::path::Path;
 
-use admin::connection::{Connection, runtime};
+use admin::connection::{Connection, block_on};
 use admin::context::Purpose;
 use admin::policy::uploader;
 use clap::{Args, Subcommand};
@@ -57,7 +57,7 @@ enum Action {
 
 impl Policy {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        runtime()?.block_on(async {
+        block_on(async {
             match self.action {
                 Action::Check(check) => check.run(call).await,
                 Action::Apply(apply) => apply.run(call).await,

@@ -4,7 +4,7 @@ use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::{Cell, Page};
 use admin::validity::{REVOKED, SUSPENDED};
-use clap::{Args, Subcommand};
+use clap::Args;
 use common::dates::{show_end, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -14,22 +14,6 @@ use license::product::WallTime;
 use rest::{Product, Seconds};
 
 use super::Call;
-
-// `Verb` cannot gain a variant, because released programs may match it exhaustively.
-#[derive(Debug, Subcommand)]
-pub enum Products {
-    Products(List),
-    Why(Box<super::why::Why>),
-}
-
-impl Products {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        match self {
-            Self::Products(list) => list.run(call),
-            Self::Why(why) => why.run(call),
-        }
-    }
-}
 
 /// List the licensed products and their free seats
 ///
@@ -41,7 +25,7 @@ Examples:
   trine products
   trine products cad-pro --holders
   trine --json products cad-pro | jq '.products[0].free'")]
-pub struct List {
+pub struct Products {
     /// Show only this product
     #[arg(value_parser = super::product_name)]
     product: Option<String>,
@@ -53,12 +37,12 @@ pub struct List {
     account: Option<AccountName>,
 }
 
-impl List {
-    fn run(self, call: &Call) -> Result<Exit, Failure> {
+impl Products {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         if let Some(product) = self.product.as_ref().filter(|_| self.holders) {
             return holders(call, product);
         }
-        let products = connection::runtime()?.block_on(async {
+        let products = connection::block_on(async {
             let name = self.product.as_deref().unwrap_or("");
             if self.account.is_some() {
                 let connection = Connection::find(&call.global, Purpose::Operator).await?;
@@ -85,7 +69,7 @@ impl List {
 }
 
 fn holders(call: &Call, product: &str) -> Result<Exit, Failure> {
-    let (listed, products) = connection::runtime()?.block_on(async {
+    let (listed, products) = connection::block_on(async {
         let connection = connect(call, &Pinned::default(), &[], &[]).await?;
         let listed = connection.client.holders_for(product, None).await;
         let listed = listed.map_err(|error| connection.unread(&error))?;

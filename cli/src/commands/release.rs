@@ -45,7 +45,7 @@ struct Released {
 
 impl Release {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = self.pinned.connect(call, self.release_secret).await?;
             let lease = self.lease;
             let released = match self.token {

@@ -49,7 +49,7 @@ struct Renewed {
 
 impl Renew {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = self.pinned.connect(call, self.release_secret).await?;
             let ticket = Ticket { lease: self.lease, token: self.token };
             let renewal = connection.client.renew(ticket).await;

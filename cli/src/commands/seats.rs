@@ -9,7 +9,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use license::account::AccountName;
 use serde::Serialize;
-use trine_client::{Operator, Reason};
+use trine_client::Operator;
 use wire::v2::ListSeatsRequest;
 
 use self::listing::Listed;
@@ -85,7 +85,7 @@ struct Revoked {
 
 impl Seats {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             match self.action {
                 Some(Action::Revoke(revoke)) => revoke.run(call, &connection).await,
@@ -131,20 +131,14 @@ async fn list(
 ) -> Result<Exit, Failure> {
     let is_by_name = !filter.user.is_empty() || !filter.machine.is_empty();
     let is_searching = is_by_name || !filter.search.is_empty() || filter.borrowed_only;
-    let listed = match Listed::fetch(operator, filter).await {
-        // The leader runs release 0.1.0.
-        Err(error) if error.reason() == Reason::UnknownCall && !is_searching => {
-            operator.seats(Some(&filter.product)).await.map(Listed::from)
-        }
-        listed => listed,
-    };
-    let listed = listed.map_err(|error| connection.unread(&error))?;
+    let listed =
+        Listed::fetch(operator, filter).await.map_err(|error| connection.unread(&error))?;
     if is_by_name && !listed.filters_names {
         return Err(Failure::refused(
             "UNKNOWN_CALL",
             "the leader is too old for --user and --machine",
         )
-        .next("use --search, or upgrade the nodes"));
+        .next("upgrade the nodes"));
     }
     if !filter.product.is_empty() && listed.is_empty() {
         require_licensed(connection, operator, &filter.product).await?;
@@ -163,7 +157,7 @@ async fn require_licensed(
     // Unlike the license list, the status includes licenses that lack shares.
     let listed = operator.only(product).status().await;
     let licenses = listed.map_err(|error| connection.unread(&error))?.licenses;
-    // Release 0.1.1 sends all licenses.
+    // `only` also matches the id of a license.
     let is_it =
         |pool: &str| admin::accounts::of(pool).is_some() || pool.eq_ignore_ascii_case(product);
     if licenses.iter().any(|license| is_it(&license.product)) {

@@ -215,12 +215,12 @@ impl RotateCa {
 impl BackUpServer {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
         if self.backup.is_offline() {
-            return admin::connection::runtime()?.block_on(self.backup.run_offline(call));
+            return admin::connection::block_on(self.backup.run_offline(call));
         }
         let dir = self.dir.resolve()?;
         dir.started()?;
         let target = Target::operator_of(&dir.context())?;
-        admin::connection::runtime()?.block_on(self.backup.run(call, target, || dir.keys()))
+        admin::connection::block_on(self.backup.run(call, target, || dir.keys()))
     }
 }
 

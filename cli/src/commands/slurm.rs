@@ -69,7 +69,7 @@ impl Slurm {
         if self.every.is_some_and(|every| !(Duration::from_secs(1)..=EVERY_MAX).contains(&every)) {
             return Err(Failure::usage("--every takes a time from 1s to 24h"));
         }
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             let mut shown = Vec::new();
             loop {

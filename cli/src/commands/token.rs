@@ -160,7 +160,7 @@ struct Revoked {
 
 impl Token {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             match self.action {
                 Action::Issue(issue) => issue.run(call, &connection).await,

@@ -15,7 +15,6 @@ use common::files;
 use license::product::WallTime;
 use pki::{Ca, Pem, Summary};
 use serde::Serialize;
-use trine_client::Reason;
 use vendor::directory::FILE_BYTES_MAX;
 use wire::v1::TrustAnchor;
 
@@ -166,7 +165,7 @@ struct Removed {
 
 impl Trust {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             match self.action {
                 Action::List(List {}) => list(call, &connection).await,
@@ -276,12 +275,8 @@ impl Rotate {
         };
         let mut firms = BTreeSet::new();
         for old in old {
-            match connection.operator().rotate_root(old, &new.digest).await {
-                Ok(rotated) => firms.extend(rotated.firms),
-                // A server of release 0.1.0 binds no firm to a root.
-                Err(error) if error.reason() == Reason::UnknownCall => {}
-                Err(error) => return Err(connection.failed(&error)),
-            }
+            let rotated = connection.operator().rotate_root(old, &new.digest).await;
+            firms.extend(rotated.map_err(|error| connection.failed(&error))?.firms);
         }
         Ok(firms.into_iter().collect())
     }

@@ -62,7 +62,7 @@ struct Consume {
     id: Option<LeaseId>,
     #[command(flatten)]
     pinned: Pinned,
-    /// Fail without a proof; a server that is too old to give one charges nothing
+    /// Fail without a proof; a server that cannot give one charges nothing
     #[arg(long, requires = "vendor_root")]
     require_proof: bool,
     #[command(flatten)]

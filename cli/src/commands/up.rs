@@ -10,7 +10,7 @@ use admin::terminal::{Console, Page, Tone};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::{Death, DevCluster, Plan, Ports, Server, process};
+use devcluster::{Death, DevCluster, PRODUCT, Plan, Ports, Server, process};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
@@ -53,10 +53,6 @@ pub struct Up {
     #[arg(long, value_name = "FILE")]
     node_config: Option<PathBuf>,
 }
-
-// The path of releases 0.1.0 and 0.1.1.
-#[doc(hidden)]
-pub use devcluster::PRODUCT;
 
 /// Its seats, unless told otherwise.
 const SEATS_DEFAULT: u32 = 50;
@@ -116,7 +112,7 @@ impl Up {
         })?;
         let ports = self.port.map(Ports::from_base);
         let plan = Plan { dir, program, ports, engine: self.engine.clone() };
-        admin::connection::runtime()?.block_on(self.stay_up(plan, call))
+        admin::connection::block_on(self.stay_up(plan, call))
     }
 
     async fn stay_up(&self, plan: Plan, call: &Call) -> Result<Exit, Failure> {

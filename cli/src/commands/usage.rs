@@ -113,7 +113,7 @@ struct List {
     #[arg(long, value_name = "VIEW")]
     by: Option<reports::View>,
     /// Time zone of months and hours: Europe/Berlin, or +02:00 [default: the site policy's, or UTC]
-    #[arg(long, value_name = "ZONE", allow_hyphen_values = true, value_parser = reports::time_zone)]
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true, value_parser = common::dates::time_zone)]
     time_zone: Option<jiff::tz::TimeZone>,
     /// Most rows per product in the report by time, 2 to 10000
     #[arg(long, value_name = "N", default_value_t = 48, value_parser = clap::value_parser!(u16).range(2..=10_000))]
@@ -142,13 +142,16 @@ impl List {
             product: self.product.clone(),
             holder: self.holder.clone(),
             subject: self.subject.clone(),
+            user: self.user.clone(),
+            project: self.project.clone(),
+            account: self.account.clone(),
         }
     }
 }
 
 impl Usage {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             match self.action {
                 Some(Action::Verify(verify)) => verify.run(call).await,
                 Some(Action::Export(export)) => export.run(call).await,

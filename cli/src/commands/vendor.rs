@@ -21,9 +21,9 @@ use common::files::Existing;
 use license::product::FirmCode;
 use serde::Serialize;
 use vendor::directory::VendorDir;
+use vendor::passphrase::{self, Typing};
 
 use super::Call;
-use crate::passphrase::{self, Typing};
 
 /// Offline vendor tools: create keys, issue licenses, inspect files
 ///

@@ -59,6 +59,8 @@ class TestPriceChange(OnOwnCluster):
         assert {it["name"]: it["peak_seats"] for it in rows} == {"draw": 20, "solver": 5}
         (user,) = cluster.json("usage", "--by", "user", "--product", "draw")["users"]
         assert (user["name"], user["peak_seats"]) == ("ann", 2)
+        records = cluster.run("usage", "--csv", "--details").stdout.splitlines()
+        assert any(",released," in it and ",draw," in it for it in records)
 
         (cluster.home / "policy.toml").write_text("deny = [{ products = 'tokens', users = 'bob' }]")
         cluster.run("policy", "apply", "policy.toml")

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use devcluster::{Death, Server, health};
 use nix::sys::signal::Signal;
 use serde_json::json;
-use trine_cli::devcluster::{Death, Server, health};
 
 use super::backup::{back_up, hosts, lose_everything};
 use super::caller::{PATIENCE, eventually, eventually_or, text};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use devcluster::Server;
+use devcluster::layout::Layout;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
-use trine_cli::devcluster::layout::Layout;
 
 use super::caller::{Caller, PATIENCE, eventually, text};
 use super::cluster::{Cluster, word};

@@ -1,8 +1,8 @@
 //! `trine bench`: it measures, leaves no seat taken, and says what it needs.
 
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use trine_cli::devcluster::Server;
 
 use super::caller::Caller;
 use super::cluster::exclude_other_failovers;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use trine_cli::devcluster::Server;
+use devcluster::Server;
 
 use super::caller::eventually;
 use super::cluster::Cluster;

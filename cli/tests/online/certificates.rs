@@ -28,7 +28,7 @@ fn with_certificate(cluster: &Cluster, dir: &Path, stem: &str) -> Caller {
 /// A client of the library that shows this certificate to all three nodes.
 fn options(cluster: &Cluster, dir: &Path, stem: &str) -> Options {
     let context = cluster.caller().dir().join("context.toml");
-    let context = trine_cli::context::load(&context).expect("the context");
+    let context = admin::context::load(&context).expect("the context");
     let file = |name: String| dir.join(name).to_string_lossy().into_owned();
     Options::from_vars(|name| match name {
         "TRINE_HOST" => Some(context.nodes.join(",")),
@@ -112,8 +112,8 @@ fn no_call_fails_while_certificates_are_renewed() {
     let key = fs::read(dir.join("node-3.key")).expect("the key");
     fs::copy(dir.join("node-2.key"), dir.join("node-3.key")).expect("another's key");
     eventually("the refusal to be counted", || {
-        let port = cluster.servers().ports().health(trine_cli::devcluster::Server::Node(3));
-        let figures = cluster.block_on(trine_cli::devcluster::health::get(port, "/metrics"))?;
+        let port = cluster.servers().ports().health(devcluster::Server::Node(3));
+        let figures = cluster.block_on(devcluster::health::get(port, "/metrics"))?;
         let refused = "trine_certificate_reloads_total{result=\"refused\"} 1";
         figures.body.contains(refused).then_some(())
     });
@@ -248,7 +248,7 @@ fn a_revoked_token_works_nowhere() {
     let cluster = shared();
     let issued = cluster.caller().json(&["token", "issue", "dismissed"]);
     let context = cluster.caller().dir().join("context.toml");
-    let context = trine_cli::context::load(&context).expect("the context");
+    let context = admin::context::load(&context).expect("the context");
     let dir = pki(cluster);
     let file = cluster.caller().dir().join("dismissed.token");
     fs::write(&file, word(&issued, "token")).expect("the token");

@@ -5,8 +5,8 @@ mod models;
 mod requests;
 mod tolerance;
 
+use devcluster::Server;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use super::caller::Caller;
 use super::cluster::{Cluster, word};

@@ -8,7 +8,7 @@ use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
 use serde_json::Value;
 use tempfile::TempDir;
-use trine_cli::vendor_dir::VendorDir;
+use vendor::directory::VendorDir;
 
 use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, word};
@@ -45,7 +45,7 @@ impl Bench {
         let dir = VendorDir::new(self.vendor.dir());
         let vendor = dir.open("development").expect("the firm key");
         let firm = vendor.certificate().firm();
-        let license = trine_cli::vendor_dir::license_id(firm, license::product::ProductCode(1), 1);
+        let license = vendor::directory::license_id(firm, license::product::ProductCode(1), 1);
         let terms = Terms {
             license,
             serial: license::product::LicenseSerial(serial),
@@ -91,7 +91,7 @@ pub(crate) fn now() -> WallTime {
 }
 
 fn date(millis: i64) -> String {
-    trine_cli::dates::show_date(WallTime(millis))
+    common::dates::show_date(WallTime(millis))
 }
 
 /// A vendor whose clock was ten years ahead sold a license that ends next year.

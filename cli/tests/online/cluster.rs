@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use admin::connection::Connection;
+use admin::context::Purpose;
+use admin::world::World;
+use devcluster::{DevCluster, Installed, Plan, Ports, Server};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use trine_cli::context::Purpose;
-use trine_cli::devcluster::{DevCluster, Installed, Plan, Ports, Server};
-use trine_cli::online::Connection;
-use trine_cli::world::World;
 
 use super::caller::{Caller, PATIENCE, eventually};
 

@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use devcluster::{Server, health};
 use serde_json::Value;
-use trine_cli::devcluster::{Server, health};
 
 use super::amnesia::wipe;
 use super::caller::{Caller, PATIENCE, eventually};

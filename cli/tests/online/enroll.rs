@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::caller::{Caller, PATIENCE};
 use super::cluster::{Cluster, prepared, word};
-use trine_cli::devcluster::Server;
+use devcluster::Server;
 
 /// Node 2 shows a container that another CA vouches for, then one that nobody
 /// does; no cluster is formed of it. Enrolled while it runs, it is taken.
@@ -15,7 +15,7 @@ fn a_cluster_is_formed_of_enrolled_containers_only() {
     let mut servers = prepared(dir.path());
     let layout = servers.layout().clone();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let target = servers.target(trine_cli::context::Purpose::Operator);
+    let target = servers.target(admin::context::Purpose::Operator);
     let node = |number: usize| target.nodes[number - 1].to_string();
     let operator = Caller::new(dir.path())
         .with("TRINE_CONTEXT", servers.save_context().expect("a context"))

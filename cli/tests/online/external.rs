@@ -5,8 +5,8 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use devcluster::Server;
 use serde_json::{Value, json};
-use trine_cli::devcluster::Server;
 
 use super::caller::{eventually, eventually_or, text};
 use super::cluster::Cluster;

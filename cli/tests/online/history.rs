@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admin::connection::Connection;
+use admin::context::Purpose;
+use admin::usage::file::Reader;
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tokio::task::JoinHandle;
-use trine_cli::context::Purpose;
-use trine_cli::devcluster::Server;
-use trine_cli::online::Connection;
-use trine_cli::usage::file::Reader;
 
 use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, trine, word};

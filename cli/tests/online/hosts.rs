@@ -1,7 +1,7 @@
 //! Finding the server: --host, TRINE_HOST, CODEMETER_HOST, the context; lists
 //! and bare hosts.
 
-use trine_cli::devcluster::Server;
+use devcluster::Server;
 
 use super::cluster::{Cluster, unused_address};
 use super::shared::shared;

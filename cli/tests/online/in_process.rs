@@ -5,12 +5,12 @@ use std::future::pending;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use devcluster::{DevCluster, Server};
 use node::clock::SystemClock;
 use node::config::Config;
 use node::entropy::Entropy;
 use node::host::Machine;
 use rand::TryRng as _;
-use trine_cli::devcluster::{DevCluster, Server};
 
 use super::caller::PATIENCE;
 

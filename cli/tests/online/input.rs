@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
-use trine_cli::context::Purpose;
-use trine_cli::devcluster::Server;
-use trine_cli::online::Connection;
+use admin::connection::Connection;
+use admin::context::Purpose;
+use devcluster::Server;
 
 use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, prepared, word};

@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use devcluster::Server;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use super::caller::{Caller, eventually, text};
 use super::cluster::{Cluster, issued_anew, word};
@@ -162,7 +162,7 @@ fn balancers_learn(cluster: &Cluster, newcomer: &Newcomer) {
         });
         drop(servers);
         eventually("it sees the new node", || {
-            let answer = cluster.block_on(trine_cli::devcluster::health::get(port, "/status"))?;
+            let answer = cluster.block_on(devcluster::health::get(port, "/status"))?;
             let status: Value = serde_json::from_str(&answer.body).ok()?;
             let nodes = status["nodes"].as_array()?;
             nodes.iter().find(|node| node["id"] == 4 && !node["report"].is_null()).map(drop)

@@ -1,9 +1,9 @@
 //! Leadership that an operator moves, while applications work; and a node that
 //! is frozen for a while.
 
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use super::caller::{Caller, eventually};
 use super::cluster::Cluster;

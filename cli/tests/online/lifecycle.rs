@@ -1,7 +1,7 @@
 //! Licenses that end, are renewed, or have not started.
 
+use devcluster::{Server, health};
 use serde_json::Value;
-use trine_cli::devcluster::{Server, health};
 
 use super::caller::{Caller, eventually, text};
 use super::cluster::{Cluster, word};

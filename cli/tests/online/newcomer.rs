@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use admin::connection::Connection;
+use admin::context::Purpose;
 use tokio::task::JoinHandle;
-use trine_cli::context::Purpose;
-use trine_cli::online::Connection;
 
 use super::caller::eventually;
 use super::cluster::Cluster;
@@ -124,7 +124,7 @@ fn member(id: u64, client: u16, peer: u16) -> String {
 }
 
 pub(crate) fn free_port() -> u16 {
-    trine_cli::devcluster::Ports::free().expect("free ports").nodes[0].client
+    devcluster::Ports::free().expect("free ports").nodes[0].client
 }
 
 /// Somebody who holds every seat of `press` and renews it, until told to stop.

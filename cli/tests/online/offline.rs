@@ -495,7 +495,7 @@ fn request() -> (Vec<u8>, String) {
     use license::request::{ClusterRequest, ContainerRequest};
     use pki::{Authority, ContainerSubject, Pem, UnixTime, Validity};
 
-    let mut random = trine_cli::vendor_dir::system_randomness();
+    let mut random = vendor::directory::system_randomness();
     let years = |years: u64| Duration::from_secs(years * 365 * 24 * 60 * 60);
     let validity = Validity::starting(UnixTime::since_unix_epoch(years(53)), years(100));
     let authority = Authority::create("the customer's CA", validity).expect("a CA");

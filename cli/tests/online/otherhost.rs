@@ -9,9 +9,9 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use trine_cli::devcluster::Server;
 
 use super::caller::Caller;
 use super::cluster::prepared;

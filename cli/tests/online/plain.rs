@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use devcluster::{Server, health};
 use futures_util::future::join_all;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1;
@@ -19,7 +20,6 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use trine_cli::devcluster::{Server, health};
 
 use self::calls::{Seats, Speech, call};
 use super::caller::eventually;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use devcluster::Server;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use super::backup::{hosts, lose_everything};
 use super::caller::{Caller, PATIENCE, eventually};

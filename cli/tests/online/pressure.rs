@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpStream;
 use std::process::Command;
 
-use trine_cli::devcluster::{Server, health};
+use devcluster::{Server, health};
 
 use super::caller::eventually;
 use super::cluster::Cluster;

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Purpose;
+use devcluster::Server;
 use futures_util::future::join_all;
 use hyper_util::rt::TokioIo;
 use pki::{Credentials, Pem, Shown, Trust};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
-use trine_cli::devcluster::Server;
 use trine_client::{Client, Seat};
 
 use super::caller::{Caller, PATIENCE, eventually, text};

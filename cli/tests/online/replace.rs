@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use devcluster::{Server, health};
 use serde_json::Value;
-use trine_cli::devcluster::{Server, health};
 
 use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, word};

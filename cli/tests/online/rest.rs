@@ -5,8 +5,8 @@ mod https;
 use std::io::Write as _;
 use std::os::unix::net::UnixStream;
 
+use devcluster::Server;
 use serde_json::{Value, json};
-use trine_cli::devcluster::Server;
 
 use self::https::{Https, Reply};
 use super::backup::{hosts, lose_everything};

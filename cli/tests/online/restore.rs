@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
+use admin::connection::Connection;
+use devcluster::Server;
 use ledger::backup::Backup;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
-use trine_cli::online::Connection;
 use trine_cli::sealed::Key;
 use wire::v1::BeginRestoreRequest;
 
@@ -29,7 +29,7 @@ fn begin_and_die(cluster: &Cluster, backup: &Path, secret: &Path, quiet_ms: u64)
     let request = BeginRestoreRequest { front, quiet_ms, epoch: None };
     let (target, node) = {
         let servers = cluster.servers();
-        let target = servers.target(trine_cli::context::Purpose::Operator);
+        let target = servers.target(admin::context::Purpose::Operator);
         let port = servers.ports().client(Server::NODES[0]);
         (target, trine_client::Endpoint::new("127.0.0.1", port))
     };

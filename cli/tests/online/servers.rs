@@ -3,8 +3,8 @@
 
 use std::fs;
 
+use devcluster::{Server, health};
 use nix::sys::signal::Signal;
-use trine_cli::devcluster::{Server, health};
 
 use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, prepared, word};

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use trine_cli::devcluster::Server;
+use devcluster::Server;
 
 use super::cluster::{Cluster, prepared};
 

@@ -7,9 +7,9 @@ use std::net::TcpListener;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::PathBuf;
 
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
-use trine_cli::devcluster::Server;
 
 use super::caller::{Caller, Refusal, Running};
 use super::cluster::prepared;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use admin::connection::Connection;
+use admin::context::{Credential, Pair, Purpose};
+use devcluster::Server;
 use serde_json::Value;
-use trine_cli::context::{Credential, Pair, Purpose};
-use trine_cli::devcluster::Server;
-use trine_cli::online::Connection;
 
 use super::caller::{Caller, eventually, text};
 use super::cluster::{Cluster, word};

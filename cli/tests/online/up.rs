@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use devcluster::Ports;
 use nix::sys::signal::Signal;
-use trine_cli::devcluster::Ports;
 
 use super::caller::{Caller, Running};
 use super::cluster::word;

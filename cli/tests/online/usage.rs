@@ -142,7 +142,7 @@ fn the_history_survives_the_leader() {
     let seat = caller.json(&["acquire", "lasting", "--ttl", "10m"]);
     let before = caller.told(&["--product", "lasting"]);
     let leader = cluster.leader();
-    let victim = trine_cli::devcluster::Server::NODES[usize::from(leader) - 1];
+    let victim = devcluster::Server::NODES[usize::from(leader) - 1];
     cluster.block_on(cluster.servers().kill(victim)).expect("killed");
     eventually("another leads", || (cluster.leader() != leader).then_some(()));
     assert_eq!(caller.told(&["--product", "lasting"]), before);

@@ -2,8 +2,8 @@
 //! is cut off, and the doctor says whose clock it is. The table of all cases is
 //! `crates/ledger/tests/ledger/clocks.rs`; here real processes play its corners.
 
+use devcluster::Server;
 use jiff::Timestamp;
-use trine_cli::devcluster::Server;
 
 use super::caller::eventually;
 use super::clock::{Bench, YEAR, now};

@@ -109,7 +109,7 @@ pub(super) async fn review(
     let parsed = compute(move || policy::parse_with_licenses(&source)).await.map_err(failed)?;
     let (parsed, licenses) = parsed.map_err(|problems| Draft { problems, ..Draft::from(&form) })?;
     let operator = app.connection.operator();
-    let warnings = admin::policy::warnings_with(&operator, &parsed, &licenses);
+    let warnings = admin::policy::warnings(&operator, &parsed, &licenses);
     let (current, warnings) = tokio::try_join!(read(app), warnings).map_err(failed)?;
     let (old, new) = (unix_lines(&current.policy.source), draft.source.clone());
     let difference = compute(move || policy::diff(&old, &new)).await.map_err(failed)?;

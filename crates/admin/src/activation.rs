@@ -11,7 +11,7 @@ use license::trust::VendorRoot;
 use license::{bundle, report};
 use serde::Serialize;
 use trine_activation::{Activate, Deactivate, File, Offer, Portal};
-use trine_client::{Operator, Reason};
+use trine_client::Operator;
 use wire::v2::{Firm, GetInstallableRequest, RecordPortalRequest};
 
 use crate::call::Call;
@@ -124,12 +124,8 @@ pub async fn redeem(
     let request = File(operator.request_license().await.map_err(failed)?.request);
     let activate = Activate { ticket, request };
     for (File(terms), File(root)) in portal.preview(&activate, &root.fingerprint).await?.licenses {
-        match operator.check_license(GetInstallableRequest { terms, root }).await {
-            Err(error) if error.reason() != Reason::UnknownCall => {
-                return Err(failed(error).during("the ticket was not redeemed"));
-            }
-            _ => {}
-        }
+        let checked = operator.check_license(GetInstallableRequest { terms, root }).await;
+        checked.map_err(|error| failed(error).during("the ticket was not redeemed"))?;
     }
     let File(file) = portal.activate_all(&activate, &root.fingerprint).await?.license;
     let files = bundle::split(&file).map_err(|why| portal.invalid_reply(why))?;

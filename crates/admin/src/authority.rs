@@ -13,47 +13,6 @@ use pki::{
 use crate::certificates::PemFile;
 use crate::world::World;
 
-/// What a certificate is for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Certificate {
-    /// A server of the cluster, and the hosts it is reached by.
-    Node {
-        /// Its id.
-        id: u64,
-        /// DNS names and IP addresses.
-        hosts: Vec<String>,
-    },
-    /// A program that takes seats.
-    Application(String),
-    /// Someone who runs the cluster.
-    Operator(String),
-}
-
-impl Certificate {
-    #[doc(hidden)]
-    pub fn identity(&self) -> Result<String, Failure> {
-        Ok(self.parts()?.0.to_string())
-    }
-
-    fn parts(&self) -> Result<(Identity, &[String]), Failure> {
-        let (identity, hosts) = match self {
-            Self::Node { id, hosts } => (Identity::node(*id), &hosts[..]),
-            Self::Application(name) => (Identity::new(Role::Application, name), &[][..]),
-            Self::Operator(name) => (Identity::new(Role::Operator, name), &[][..]),
-        };
-        Ok((identity.map_err(Failure::usage)?, hosts))
-    }
-
-    /// What its files are called, without the ending.
-    pub fn file_stem(&self) -> String {
-        match self {
-            Self::Node { id, .. } => format!("node-{id}"),
-            Self::Application(name) => format!("application-{}", input::escape_name(name)),
-            Self::Operator(name) => format!("operator-{}", input::escape_name(name)),
-        }
-    }
-}
-
 /// The role of a credentials file or a token.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum ClientRole {
@@ -104,21 +63,8 @@ pub fn open_authority(dir: &Path) -> Result<Authority, Failure> {
     Authority::from_pem(certificate.pem(), key.pem()).map_err(Failure::usage)
 }
 
-/// Issues a certificate into `dir`; gives the stem of the two files.
+/// Issues a certificate into `dir`; gives the stem of the two files. Only a node has `hosts`.
 pub fn issue(
-    authority: &Authority,
-    dir: &Path,
-    certificate: &Certificate,
-    days: u32,
-    existing: Existing,
-    world: &World,
-) -> Result<String, Failure> {
-    let (identity, hosts) = certificate.parts()?;
-    issue_to(authority, dir, &identity, hosts, validity(days, world), existing)
-}
-
-/// Like [`issue`], for any identity. Only a node has `hosts`.
-pub fn issue_to(
     authority: &Authority,
     dir: &Path,
     identity: &Identity,
@@ -139,7 +85,6 @@ pub fn issue_to(
 }
 
 /// Where file names ignore case, `Alice` would replace the certificate of `alice`.
-#[doc(hidden)]
 pub fn check_spelling(dir: &Path, stem: &str) -> Result<(), Failure> {
     let existing_file =
         crate::certificates::read(&dir.join(format!("{stem}.pem")), String::new(), false);

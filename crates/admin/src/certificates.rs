@@ -159,7 +159,6 @@ pub fn all(dir: &Path) -> Result<Vec<Filed>, Failure> {
 
 /// One certificate for each client that has any which is valid and not revoked: the current one, or
 /// else one that it has superseded.
-#[doc(hidden)]
 pub fn live_clients(dir: &Path, now: pki::UnixTime) -> Result<Vec<Filed>, Failure> {
     let (mut live, mut seen) = (all(dir)?, BTreeSet::new());
     live.retain(|Filed { certificate, revoked, superseded, .. }| {

@@ -1,6 +1,7 @@
 //! Speaking with a cluster: the client for a target, and its failures as ours.
 
 use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,13 @@ pub fn runtime() -> Result<Runtime, Failure> {
         .map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))
 }
 
+/// Runs a command's work on a new [`runtime`].
+pub fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    // Without the trait object, the runtime's scheduler is compiled again for each command.
+    let work: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>> = Box::pin(work);
+    runtime()?.block_on(work)
+}
+
 /// Does `what` unless somebody ends this process first, by Ctrl-C, a signal or the
 /// end of its terminal; either way the caller cleans up.
 pub async fn until_interrupted<T>(
@@ -48,7 +56,6 @@ pub async fn interrupted() -> Result<i32, Failure> {
 }
 
 /// Receives these signals from now on.
-#[doc(hidden)]
 pub fn catch(signals: &[i32]) -> Result<Signals, Failure> {
     Signals::catch(signals)
         .map_err(|error| Failure::failed(format!("cannot catch signals: {error}")))
@@ -198,11 +205,10 @@ impl Connection {
             return failure;
         }
         let asked: Vec<String> = self.target.hosts.iter().map(ToString::to_string).collect();
-        // Release 0.1.2 sends no code.
         let is_by_vendor = matches!(
             Code::parse(failure.code()),
             Some(Code::LicenseSuspended | Code::LicenseRevoked)
-        ) || failure.message().contains("by the vendor");
+        );
         match reason {
             _ if Detail::BehindAgent.is_in(failure.message()) => {
                 failure.next("the agent runs; `trine why PRODUCT` shows what its sources answer")

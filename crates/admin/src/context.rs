@@ -17,7 +17,6 @@ use crate::global::Global;
 mod agent;
 mod sign_in;
 
-#[doc(hidden)]
 pub use sign_in::sign_ins;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -120,7 +119,6 @@ impl Target {
     }
 
     /// The nodes, if the hosts are a virtual IP or balancers in front of them.
-    #[doc(hidden)]
     pub fn fallbacks(&self) -> &[Endpoint] {
         let asks_a_node = self.hosts.iter().any(|host| self.nodes.contains(host));
         // A development cluster runs on one machine, and lists both of its balancers.
@@ -128,7 +126,6 @@ impl Target {
     }
 
     /// Where the user named the servers.
-    #[doc(hidden)]
     pub fn hosts_origin(&self) -> &'static str {
         let Some((name, list)) =
             SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
@@ -291,23 +288,19 @@ fn read_context(global: &Global, environment: Environment<'_>) -> Result<Context
 }
 
 /// The directory of the single server that systemd or root runs.
-#[doc(hidden)]
 pub const SYSTEM_SERVER_DIR: &str = "/var/lib/trine/server";
 
 /// The same on any system.
-#[doc(hidden)]
 pub fn system_server_dir() -> std::io::Result<PathBuf> {
     Ok(dirs::service()?.join("server"))
 }
 
 /// `trine` in one of the user's standard directories.
-#[doc(hidden)]
 pub fn user_dir(kind: UserDir, environment: Environment<'_>) -> Option<PathBuf> {
     dirs::user(kind, |name| environment(name).map(PathBuf::from))
 }
 
 /// The default directory of a single server that this user runs.
-#[doc(hidden)]
 pub fn user_server_dir(environment: Environment<'_>) -> Option<PathBuf> {
     Some(user_dir(UserDir::State, environment)?.join("server"))
 }

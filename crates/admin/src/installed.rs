@@ -57,7 +57,7 @@ impl Installed {
         };
         let look = async || {
             let unread = |error| connection.unread(&error);
-            let validities = validity::fetch_as(&operator).await.map_err(unread)?;
+            let validities = validity::fetch(&operator).await.map_err(unread)?;
             let validities = validity::by_license(&validities);
             let licenses = operator.status().await.map_err(unread)?.licenses;
             let licenses: BTreeMap<_, _> = licenses.iter().map(|it| (&it.id, it)).collect();

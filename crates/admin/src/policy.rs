@@ -8,7 +8,7 @@ use common::failure::Failure;
 use jiff::tz::TimeZone;
 use license::product::{FirmCode, LicenseId, ProductName};
 use policy::{Capacities, Compiled, Policy, Problem, RuleLicenses};
-use trine_client::{CallError, Operator, Reason};
+use trine_client::{CallError, Operator};
 use wire::v2::Validity;
 use wire::v2::revision::Phase;
 
@@ -29,7 +29,6 @@ pub struct Current {
     /// The policy, with its source text and LDAP users.
     pub policy: Policy,
     /// The licenses that its rules name.
-    #[doc(hidden)]
     pub licenses: RuleLicenses,
     /// The synced LDAP groups whose last sync failed.
     pub stale: BTreeSet<String>,
@@ -44,12 +43,7 @@ impl Current {
 
 /// Fetches the policy in force.
 pub async fn current(operator: &Operator) -> Result<Current, Failure> {
-    let reply = match operator.get_policy().await {
-        Err(error) if error.failure().reason == Reason::UnknownCall => {
-            return Ok(Current::default());
-        }
-        reply => reply.map_err(unread)?,
-    };
+    let reply = operator.get_policy().await.map_err(unread)?;
     let (mut policy, licenses) =
         policy::parse_with_licenses(&reply.source).map_err(|problems| {
             Failure::failed(format!("this build cannot read the cluster's policy: {}", problems[0]))
@@ -62,15 +56,13 @@ pub async fn current(operator: &Operator) -> Result<Current, Failure> {
 }
 
 /// The site's time zone, if the policy names one.
-#[doc(hidden)]
 pub async fn time_zone(operator: &Operator) -> Result<Option<TimeZone>, Failure> {
     let current = current(operator).await?;
-    let zone = current.policy.time_zone().map(reports::time_zone).transpose();
+    let zone = current.policy.time_zone().map(common::dates::time_zone).transpose();
     zone.map_err(|why| Failure::failed(format!("the policy's time_zone: {why}")))
 }
 
 /// The firm of a product's licenses, if any rule of `policy` depends on it.
-#[doc(hidden)]
 pub async fn vendor(
     operator: &Operator,
     policy: &Policy,
@@ -84,7 +76,6 @@ pub async fn vendor(
 }
 
 /// The token pools that pay for a product without a license of its own, and their vendor.
-#[doc(hidden)]
 pub fn token_pools<'a>(
     licenses: impl Iterator<Item = &'a wire::v2::LicenseTerms>,
     product: &ProductName,
@@ -107,7 +98,6 @@ pub fn token_pools<'a>(
 }
 
 /// The licenses that are for a product, or that have a price for it.
-#[doc(hidden)]
 pub fn paying_licenses<'a>(
     licenses: impl Iterator<Item = &'a wire::v2::LicenseTerms>,
     product: &ProductName,
@@ -122,7 +112,6 @@ pub fn paying_licenses<'a>(
 }
 
 /// The line and firm of each rule for one vendor.
-#[doc(hidden)]
 pub fn vendors(policy: &Policy) -> impl Iterator<Item = (u32, FirmCode)> {
     policy.rules.iter().filter_map(|rule| Some((rule.line, rule.conditions.as_ref()?.vendor?)))
 }
@@ -132,7 +121,11 @@ fn firm(license: &str) -> Option<FirmCode> {
 }
 
 /// Likely mistakes, such as unknown products and vendors, or reservations beyond capacity.
-pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Problem>, Failure> {
+pub async fn warnings(
+    operator: &Operator,
+    policy: &Policy,
+    licenses: &RuleLicenses,
+) -> Result<Vec<Problem>, Failure> {
     let (mut capacities, mut firms) = (Capacities::new(), BTreeSet::new());
     for license in operator.status().await.map_err(unread)?.licenses {
         firms.extend(firm(&license.id));
@@ -141,10 +134,7 @@ pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Proble
             *total = total.filter(|_| license.seats > 0).map(|total| total + license.seats);
         }
     }
-    let products = match operator.list_products().await {
-        Err(error) if error.reason() == Reason::UnknownCall => Vec::new(),
-        listed => listed.map_err(unread)?,
-    };
+    let products = operator.list_products().await.map_err(unread)?;
     let paid = products.into_iter().filter(|it| !it.pools.is_empty());
     capacities.extend(paid.map(|it| (it.name, it.total)));
     let uses_ldap = policy.groups.iter().any(|group| group.ldap.is_some());
@@ -154,23 +144,11 @@ pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Proble
         let message = format!("no license of vendor {code} is installed; see `trine license list`");
         found.push(Problem { line, message });
     }
-    found.sort_by_key(|problem| problem.line);
-    Ok(found)
-}
-
-/// [`warnings`] for a policy whose rules may name licenses.
-#[doc(hidden)]
-pub async fn warnings_with(
-    operator: &Operator,
-    policy: &Policy,
-    licenses: &RuleLicenses,
-) -> Result<Vec<Problem>, Failure> {
-    let mut found = warnings(operator, policy).await?;
     if !licenses.is_empty() {
-        let installed = validity::fetch_as(operator).await.map_err(unread)?;
+        let installed = validity::fetch(operator).await.map_err(unread)?;
         found.extend(outdated_rules(policy, licenses, &installed));
-        found.sort_by_key(|problem| problem.line);
     }
+    found.sort_by_key(|problem| problem.line);
     Ok(found)
 }
 
@@ -212,7 +190,6 @@ pub(crate) fn unread(error: CallError) -> Failure {
 }
 
 /// A connection that allows time to upload a policy of several megabytes.
-#[doc(hidden)]
 pub async fn uploader(target: Target) -> Result<Connection, Failure> {
     let (attempt, total) = (Duration::from_secs(20), Duration::from_secs(60));
     // Not `slow_answers`: on a slow link, its probe would wait behind the upload.

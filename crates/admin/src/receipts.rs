@@ -9,6 +9,7 @@ use trine_activation::RECEIPT_PERIOD;
 use wire::v2::SignReportRequest;
 
 use crate::connection::Connection;
+use crate::usage::Progress;
 
 /// Has the nodes sign receipts and usage reports.
 pub struct Signer<'a> {
@@ -16,7 +17,6 @@ pub struct Signer<'a> {
     /// The nodes read their history once for all products of a job.
     jobs: BTreeMap<(i64, i64), u64>,
     /// Whether usage reports are divided among the licenses.
-    #[doc(hidden)]
     pub by_license: bool,
 }
 
@@ -39,27 +39,17 @@ impl<'a> Signer<'a> {
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        self.report(product, license, RECEIPT_PERIOD).await
+        self.report(product, license, RECEIPT_PERIOD, &|_, _| ()).await
     }
 
     /// The product's usage report for a period, signed with `license`.
+    /// `progress` gets the pages of the history that were read, and their total.
     pub async fn report(
         &mut self,
         product: &str,
         license: &str,
-        period: (WallTime, WallTime),
-    ) -> Result<Vec<u8>, Failure> {
-        self.report_with_progress(product, license, period, |_, _| ()).await
-    }
-
-    /// The same. `progress` gets the pages of the history that were read, and their total.
-    #[doc(hidden)]
-    pub async fn report_with_progress(
-        &mut self,
-        product: &str,
-        license: &str,
         (WallTime(from_ms), WallTime(to_ms)): (WallTime, WallTime),
-        progress: impl Fn(u64, u64),
+        progress: Progress<'_>,
     ) -> Result<Vec<u8>, Failure> {
         let (product, license) = (product.to_owned(), license.to_owned());
         // A job that fails is not used again.

@@ -15,6 +15,7 @@ pub const MIN_DAYS: u32 = 365;
 /// A renewal that the nodes should have.
 #[derive(Debug)]
 pub struct Renewal {
+    /// The renewed certificate.
     pub filed: Filed,
     /// Whether this run signed it.
     pub is_new: bool,

@@ -164,13 +164,7 @@ impl License {
     }
 
     /// All of it, one fact a line.
-    pub fn show(&self, page: &mut Page) {
-        self.show_with(&[], page);
-    }
-
-    /// [`Self::show`] with the end that the cluster reports.
-    #[doc(hidden)]
-    pub fn show_with(&self, validity: &[Validity], page: &mut Page) {
+    pub fn show(&self, validity: &[Validity], page: &mut Page) {
         let otherwise = |value: &Option<String>, otherwise: &str| {
             value.clone().unwrap_or_else(|| otherwise.to_owned())
         };
@@ -215,18 +209,7 @@ impl License {
 /// Licenses as a table, and why some of them do not serve.
 ///
 /// `withheld` says that the cluster grants nothing, whatever the licenses are.
-pub fn license_table(licenses: &[License], withheld: bool, page: &mut Page) {
-    license_table_with(licenses, &[], withheld, page);
-}
-
-/// [`license_table`] with the ends that the cluster reports.
-#[doc(hidden)]
-pub fn license_table_with(
-    licenses: &[License],
-    validity: &[Validity],
-    withheld: bool,
-    page: &mut Page,
-) {
+pub fn license_table(licenses: &[License], validity: &[Validity], withheld: bool, page: &mut Page) {
     let (validity, has_shares) = (validity::by_license(validity), !hides_shares(licenses, page));
     let rows = licenses.iter().map(|license| {
         let current = validity.get(license.id.as_str()).and_then(|it| it.current.as_ref());
@@ -256,8 +239,7 @@ pub fn license_table_with(
     show_problems(licenses, page);
 }
 
-/// [`license_table_with`] for a few licenses. For many, their counts and what is wrong.
-#[doc(hidden)]
+/// [`license_table`] for a few licenses. For many, their counts and what is wrong.
 pub fn license_summary(
     licenses: &[License],
     validity: &[Validity],
@@ -265,7 +247,7 @@ pub fn license_summary(
     page: &mut Page,
 ) {
     if licenses.len() <= summary::ROWS_MAX {
-        return license_table_with(licenses, validity, withheld, page);
+        return license_table(licenses, validity, withheld, page);
     }
     let serving = licenses.iter().filter(|license| license.serving && !withheld).count();
     let shares =

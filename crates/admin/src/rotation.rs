@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use common::failure::Failure;
-use trine_client::{Endpoint, Reason};
+use trine_client::Endpoint;
 
 use crate::certificates;
 use crate::connection::Connection;
@@ -26,10 +26,8 @@ pub async fn old_callers(
     let subjects = live.into_iter().flat_map(|it| it.certificate.identity).map(|it| it.subject());
     let mut unseen: BTreeSet<_> = subjects.filter(|it| !exempt.contains(it)).collect();
     for node in nodes {
-        let callers = match connection.operator().at(node.clone()).list_callers().await {
-            Err(error) if error.reason() == Reason::UnknownCall => continue,
-            callers => callers.map_err(|error| connection.unread(&error))?,
-        };
+        let callers = connection.operator().at(node.clone()).list_callers().await;
+        let callers = callers.map_err(|error| connection.unread(&error))?;
         for caller in callers.into_iter().filter(|it| !exempt.contains(&it.subject)) {
             unseen.remove(&caller.subject);
             let side = if issued.contains(&caller.fingerprint) { &mut moved } else { &mut old };

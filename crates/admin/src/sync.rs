@@ -15,7 +15,6 @@ use serde::Serialize;
 use trine_activation::{Contact, File, Offer, Portal, printable};
 use wire::v2::Validity;
 
-#[doc(hidden)]
 pub use self::refills::StockWatch;
 pub use self::reports::ReportArgs;
 use crate::activation::{self, Root};
@@ -33,7 +32,6 @@ const OUTAGES_MAX: usize = 10;
 /// The most receipts in one round for licenses that the portal does not know.
 const UNKNOWN_RECEIPTS_MAX: usize = 64;
 /// A portal's license ids end in at least this number.
-#[doc(hidden)]
 pub const PORTAL_TMR_MIN: u32 = 1_000_000_000;
 
 /// `trine license sync --json`
@@ -175,7 +173,7 @@ async fn round(
     let contact = Contact { cluster: status.cluster_id, containers, request };
     let page = portal.sync_under(&contact, &root.fingerprint).await?;
     let offers: BTreeMap<_, _> = page.licenses.iter().map(|it| (&it.license, it)).collect();
-    let mut installed = validity::fetch(connection).await.map_err(unread)?;
+    let mut installed = validity::fetch(&connection.operator()).await.map_err(unread)?;
     let mut signer = Signer::new(connection);
     signer.by_license = page.boundaries_ms.is_some();
     let mut round = Round {
@@ -197,7 +195,7 @@ async fn round(
     let missing: Vec<_> = missing.filter_map(|id| offers.get(id).copied()).collect();
     if !missing.is_empty() {
         round.add(&missing).await?;
-        installed = validity::fetch(connection).await.map_err(unread)?;
+        installed = validity::fetch(&connection.operator()).await.map_err(unread)?;
     }
 
     // A license that the operator removed stays removed.

@@ -135,7 +135,6 @@ pub struct Page {
     terminal: bool,
     color: bool,
     /// Leaves out the nodes within a single server while they are healthy.
-    #[doc(hidden)]
     pub is_single_server: bool,
 }
 

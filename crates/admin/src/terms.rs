@@ -6,16 +6,12 @@ use common::dates::{show_date, show_end, show_millis};
 use license::addendum::show_pairs;
 use license::product::WallTime;
 use serde_json::{Value, json};
-use trine_client::{CallError, Details, Operator, Reason};
+use trine_client::{CallError, Details, Operator};
 use wire::v2::LicenseTerms;
 
-/// The terms of each license. Empty if the leader runs release 0.1.0, which has none.
+/// The terms of each license.
 pub async fn fetch(operator: &Operator) -> Result<Vec<LicenseTerms>, CallError> {
-    match operator.list_terms().await {
-        Ok(reply) => Ok(reply.licenses),
-        Err(error) if error.reason() == Reason::UnknownCall => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
+    Ok(operator.list_terms().await?.licenses)
 }
 
 /// One phrase for each term that the license has.
@@ -85,13 +81,11 @@ fn date(millis: i64) -> String {
 }
 
 /// RFC 3339.
-#[doc(hidden)]
 pub fn license_end(details: &Details) -> Option<String> {
     end_of(details).map(show_date)
 }
 
 /// The last valid day and time.
-#[doc(hidden)]
 pub fn license_until(details: &Details) -> Option<String> {
     end_of(details).map(show_end)
 }

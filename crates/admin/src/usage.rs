@@ -5,7 +5,5 @@ mod history;
 pub mod listing;
 pub mod row;
 pub mod source;
-#[doc(hidden)]
-pub mod summary;
 
-pub use history::{Progress, history_of, report, report_file, usage_by_license, usage_by_pool};
+pub use history::{Progress, history_of, report, report_file, usage_by_license};

@@ -6,37 +6,24 @@ use common::dates::{show_date, show_end};
 use common::terms::end_in_words;
 use license::product::WallTime;
 use serde::Serialize;
-use trine_client::{CallError, Operator, Reason};
+use trine_client::{CallError, Operator};
 use wire::v2::revision::Phase;
 use wire::v2::{Revision, Validity};
 
-use crate::connection::Connection;
 use crate::terminal::Page;
 use crate::{report, summary};
 
 /// How every tool names a revocation.
 pub const REVOKED: &str = "revoked by the vendor";
 /// The same for one that the vendor may lift.
-#[doc(hidden)]
 pub const SUSPENDED: &str = "suspended by the vendor";
 
-/// The validity of each license. Empty if the leader's build does not report it.
-pub async fn fetch(connection: &Connection) -> Result<Vec<Validity>, CallError> {
-    fetch_as(&connection.operator()).await
-}
-
-/// [`fetch`] through an operator that may be limited to one license.
-#[doc(hidden)]
-pub async fn fetch_as(operator: &Operator) -> Result<Vec<Validity>, CallError> {
-    match operator.list_validity().await {
-        Ok(reply) => Ok(reply.licenses),
-        Err(error) if error.failure().reason == Reason::UnknownCall => Ok(Vec::new()),
-        Err(error) => Err(error),
-    }
+/// The validity of each license.
+pub async fn fetch(operator: &Operator) -> Result<Vec<Validity>, CallError> {
+    Ok(operator.list_validity().await?.licenses)
 }
 
 /// The validities by license id.
-#[doc(hidden)]
 pub fn by_license(all: &[Validity]) -> BTreeMap<&str, &Validity> {
     all.iter().map(|it| (it.license.as_str(), it)).collect()
 }
@@ -46,7 +33,7 @@ pub fn current<'a>(all: &'a [Validity], license: &str) -> Option<&'a Revision> {
     all.iter().find(|it| it.license == license)?.current.as_ref()
 }
 
-/// The exclusive end. A leader of release 0.1.1 reports only the expiration.
+/// The exclusive end. A revision with an expiration is never reported as permanent.
 pub fn end(revision: &Revision) -> Option<WallTime> {
     revision.end_ms.or(revision.expiration_ms).map(WallTime)
 }
@@ -132,7 +119,6 @@ impl PendingUpdate {
     }
 
     /// Writes one line about each, or one about many that wait for the same reason.
-    #[doc(hidden)]
     pub fn show_all(all: &[Self], page: &mut Page) {
         for (reason, updates) in summary::groups(all.iter().map(|it| (&it.reason, it))) {
             if updates.len() > summary::ROWS_MAX {

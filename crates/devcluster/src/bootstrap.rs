@@ -124,15 +124,10 @@ impl DevCluster {
     }
 
     /// Licenses many new products (`PRODUCT` or `ACCOUNT/PRODUCT`), and waits until all serve.
+    /// With `units`, each has a unit counter.
     ///
     /// They are left out of the issuance log, so call this last, on a cluster that is not kept.
-    pub async fn license_products(&self, products: &[String], seats: u32) -> Result<(), Failure> {
-        self.license_with_units(products, seats, None).await
-    }
-
-    /// The same with a unit counter for each.
-    #[doc(hidden)]
-    pub async fn license_with_units(
+    pub async fn license_products(
         &self,
         products: &[String],
         seats: u32,

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use admin::authority::{self, Certificate};
+use admin::authority;
 use admin::context::{self, ContextFile, Credential, Pair, Purpose, Target};
 pub use admin::health;
 use admin::world::World;
@@ -31,6 +31,7 @@ use common::files::{self, Access, Existing};
 pub use layout::{Layout, Made, Ports, Server};
 use license::keyfile::Cost;
 use license::product::FirmCode;
+use pki::Identity;
 pub use process::Process;
 use vendor::directory::VendorDir;
 
@@ -253,7 +254,6 @@ impl DevCluster {
     }
 
     /// Waits for a ready leader, and returns it with its term.
-    #[doc(hidden)]
     pub async fn leader(&self, patience: Duration) -> Result<(Server, u64), Failure> {
         let find = async {
             loop {
@@ -337,12 +337,12 @@ impl DevCluster {
     }
 
     fn pair(&self, purpose: Purpose) -> Pair {
-        let name = |name| if self.is_single() { server::serve::ADMIN } else { name }.to_owned();
-        let certificate = match purpose {
-            Purpose::Application => Certificate::Application(name(APPLICATION)),
-            Purpose::Operator => Certificate::Operator(name(OPERATOR)),
+        let (role, name) = match purpose {
+            Purpose::Application => ("application", APPLICATION),
+            Purpose::Operator => ("operator", OPERATOR),
         };
-        let stem = self.layout.pki().join(certificate.file_stem());
+        let name = if self.is_single() { server::serve::ADMIN } else { name };
+        let stem = self.layout.pki().join(format!("{role}-{name}"));
         Pair { cert: with_ending(&stem, "pem"), key: with_ending(&stem, "key") }
     }
 }
@@ -458,14 +458,15 @@ fn make_certificates(layout: &Layout, world: &World) -> Result<(), Failure> {
     } else {
         authority::create_authority(&dir, "Trine development CA", CERTIFICATE_DAYS, anew, world)?
     };
-    let nodes = (1..=3).map(|id| Certificate::Node { id, hosts: Vec::new() });
     let clients = [
-        Certificate::Application(APPLICATION.to_owned()),
-        Certificate::Operator(OPERATOR.to_owned()),
+        Identity::new(pki::Role::Application, APPLICATION),
+        Identity::new(pki::Role::Operator, OPERATOR),
     ];
-    for certificate in nodes.chain(clients) {
-        if !with_ending(&dir.join(certificate.file_stem()), "pem").exists() {
-            authority::issue(&authority, &dir, &certificate, CERTIFICATE_DAYS, anew, world)?;
+    for identity in (1..=3).map(Identity::node).chain(clients) {
+        let identity = identity.map_err(Failure::usage)?;
+        if !with_ending(&dir.join(identity.file_stem()), "pem").exists() {
+            let validity = authority::validity(CERTIFICATE_DAYS, world);
+            authority::issue(&authority, &dir, &identity, &[], validity, anew)?;
         }
     }
     Ok(())

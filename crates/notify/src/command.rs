@@ -100,8 +100,8 @@ impl Notify {
     /// Runs the subcommand.
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         match self.action {
-            Action::Run(run) => connection::runtime()?.block_on(run.run(call)),
-            Action::Test(args) => connection::runtime()?.block_on(test(call, *args)),
+            Action::Run(run) => connection::block_on(run.run(call)),
+            Action::Test(args) => connection::block_on(test(call, *args)),
             Action::Status(dir) => status(call, &dir),
         }
     }

@@ -58,8 +58,7 @@ impl Refusals {
     }
 
     fn add(&mut self, pages: &[Vec<u8>]) -> Result<(), Failure> {
-        let (mut listing, mut read) =
-            (Listing::new(Filter::default(), None, Duration::ZERO), Vec::new());
+        let (mut listing, mut read) = (Listing::new(Filter::default(), Duration::ZERO), Vec::new());
         for page in pages {
             read.extend(listing.read(&reports::decode(page)?));
         }

@@ -7,7 +7,7 @@ use admin::context::{ContextFile, Pair, Target};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::WallTime;
-use pki::{Identity, Pem, Role, Summary};
+use pki::{Identity, Pem, Summary};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trine_client::Endpoint;
@@ -69,26 +69,15 @@ pub struct PlanDir<'a>(pub &'a Path);
 impl PlanDir<'_> {
     /// Creates or updates the plan. Existing keys and certificates are kept.
     pub fn plan(self, inputs: Inputs, now: WallTime) -> Result<Planned, Failure> {
-        self.plan_with(inputs, ServerChange::None, now)
-    }
-
-    /// Like [`PlanDir::plan`], for a plan that may grow from a single server.
-    #[doc(hidden)]
-    pub fn plan_with(
-        self,
-        inputs: Inputs,
-        server: ServerChange,
-        now: WallTime,
-    ) -> Result<Planned, Failure> {
         let external = inputs.ca.as_deref().map(read_ca).transpose()?;
-        let server_pki = match &server {
+        let server_pki = match &inputs.server {
             ServerChange::From(origin) => Some(origin.dir.join("pki")),
             _ => None,
         };
         let lock = self.exists().then(|| self.lock()).transpose()?;
         let old = self.spec()?;
         let new_id = checksum(format!("{} {} {:?}", now.0, std::process::id(), self.0));
-        let spec = Spec::new(inputs, server, old.as_ref(), new_id)?;
+        let spec = Spec::new(inputs, old.as_ref(), new_id)?;
         // Refuses invalid names before anything is written.
         spec.subjects(&self.certificates(now))?;
         if old.is_none() && self.context().exists() {
@@ -159,7 +148,6 @@ impl PlanDir<'_> {
 
     /// Puts the current certificates of these names, such as `backup-nightly`, into their
     /// credentials files.
-    #[doc(hidden)]
     pub fn refresh_credentials(self, names: &[&str], now: WallTime) -> Result<(), Failure> {
         let _lock = self.lock()?;
         let mut files = self.credentials_files()?;
@@ -189,15 +177,9 @@ impl PlanDir<'_> {
             .collect()
     }
 
-    /// Writes the credentials file of an application, with its existing certificate unless that
+    /// Writes the credentials file of a client, with its existing certificate unless that
     /// is revoked.
-    pub fn credentials(self, name: &str, now: WallTime) -> Result<Planned, Failure> {
-        self.credentials_of(&Identity::new(Role::Application, name).map_err(Failure::usage)?, now)
-    }
-
-    /// Like [`PlanDir::credentials`], for any client.
-    #[doc(hidden)]
-    pub fn credentials_of(self, identity: &Identity, now: WallTime) -> Result<Planned, Failure> {
+    pub fn credentials(self, identity: &Identity, now: WallTime) -> Result<Planned, Failure> {
         let _lock = self.lock()?;
         let (spec, certificates) = (self.load()?, self.certificates(now));
         let subject = Subject::of(identity, &[])?;
@@ -236,13 +218,11 @@ impl PlanDir<'_> {
     }
 
     /// The plan's operator, at the three nodes.
-    #[doc(hidden)]
     pub fn target(self) -> Result<Target, Failure> {
         self.load()?.target(&self.pki())
     }
 
     /// The three nodes.
-    #[doc(hidden)]
     pub fn nodes(self) -> Result<Vec<PlannedNode>, Failure> {
         let spec = self.load()?;
         Ok(spec.numbered_nodes().map(|(id, host)| spec.planned_node(id, host)).collect())
@@ -292,7 +272,6 @@ impl PlanDir<'_> {
     }
 
     /// The plan whose CA directory is `pki`, if there is one.
-    #[doc(hidden)]
     pub fn owning(pki: &Path) -> Option<PlanDir<'_>> {
         let plan = PlanDir(files::parent(pki));
         (pki.ends_with("pki") && plan.exists()).then_some(plan)

@@ -97,7 +97,6 @@ fn is_stale(failure: &Failure) -> bool {
     failure.reason() == "PLAN_STALE"
 }
 
-#[doc(hidden)]
 impl PlanDir<'_> {
     /// Follows the cluster if it answers.
     pub async fn follow_if_up(self, now: WallTime) -> Result<Followed, Failure> {

@@ -101,7 +101,6 @@ impl Forming<'_> {
     }
 
     /// Certifies the containers of `target.nodes`.
-    #[doc(hidden)]
     pub async fn enroll(&self) -> Result<Vec<Enrolled>, Failure> {
         let plan = Some(PlanDir(self.dir)).filter(|plan| plan.exists());
         let keys = plan.map_or(self.dir.to_owned(), PlanDir::pki);

@@ -12,9 +12,10 @@ use trine_client::Endpoint;
 use crate::directory::PlanDir;
 
 /// What a run changes about the plan's single server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub enum ServerChange {
     /// Nothing.
+    #[default]
     None,
     /// The plan grows from this one.
     From(Box<Origin>),

@@ -27,6 +27,8 @@ pub struct Installer {
     pub force: bool,
     /// Whether to create a node's container and start the services.
     pub start: bool,
+    /// Whether a bundle from a restore moves the node's data aside.
+    pub replace_data: bool,
 }
 
 /// What an installation did.
@@ -50,12 +52,6 @@ pub struct Installed {
 impl Installer {
     /// Installs the bundle. One that is refused changes nothing.
     pub fn install(&self, bundle: &Bundle) -> Result<Installed, Failure> {
-        self.install_with(bundle, false)
-    }
-
-    /// With `replace_data`, a bundle from a restore moves the node's data aside.
-    #[doc(hidden)]
-    pub fn install_with(&self, bundle: &Bundle, replace_data: bool) -> Result<Installed, Failure> {
         let (manifest, role) = (&bundle.manifest, bundle.manifest.role);
         let root = self.root.as_deref().unwrap_or(Path::new("/"));
         let root = std::path::absolute(root).map_err(Failure::usage)?;
@@ -65,6 +61,7 @@ impl Installer {
             system::check_prerequisites(role, &self.program, self.start)?;
         }
         let mut files = self.adapt(bundle, &root, &interface)?;
+        let replace_data = self.replace_data;
         let restore = files.remove(bundle::RESTORE).map(|file| Restore { file, replace_data });
         if replace_data && restore.is_none() {
             return Err(Failure::usage("--replace-data is for a node's bundle from a restore")

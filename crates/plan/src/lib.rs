@@ -23,15 +23,11 @@ mod spec;
 pub use bundle::Bundle;
 pub use certificates::Request;
 pub use directory::{PlanDir, Planned, PlannedHost};
+pub use follow::{Followed, Live};
 pub use form::{Formed, Forming};
-#[doc(hidden)]
 pub use growth::{Origin, PlannedGrowth, PlannedNode, ServerChange};
 pub use install::{Installed, Installer};
+pub use replacement::Replacement;
+pub use retry::{if_unreachable, not_ready, retry};
+pub use rotation::NewCa;
 pub use spec::Inputs;
-#[doc(hidden)]
-pub use {
-    follow::{Followed, Live},
-    replacement::Replacement,
-    retry::{if_unreachable, not_ready, retry},
-    rotation::NewCa,
-};

@@ -1,5 +1,7 @@
 //! The plan's backup key, and the encrypted copy of the plan that reaches backups through the nodes.
 
+#![expect(deprecated, reason = "backup keys are X25519 keys")]
+
 use std::io::{self, Read as _, Write as _};
 use std::path::{Component, Path, PathBuf};
 
@@ -112,7 +114,6 @@ impl PlanDir<'_> {
     }
 
     /// Copies this plan's sources, which include its keys, into a new directory.
-    #[doc(hidden)]
     pub fn copy_to(self, other: PlanDir<'_>) -> Result<(), Failure> {
         other.extract(&self.archive(|_| true)?)
     }

@@ -23,7 +23,6 @@ pub struct Replacement<'a> {
     joining: Joining,
 }
 
-#[doc(hidden)]
 impl<'a> PlanDir<'a> {
     /// The old and the new node of a replacement that this plan has begun.
     pub fn replacing(self) -> Option<(u64, u64)> {

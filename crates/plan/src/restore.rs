@@ -24,7 +24,6 @@ struct State {
     id: u64,
 }
 
-#[doc(hidden)]
 impl PlanDir<'_> {
     /// Creates this directory from the copy in a backup, unless `check` refuses the result.
     pub fn recreate(

@@ -39,7 +39,6 @@ pub enum NewCa<'a> {
     Directory(&'a Path),
 }
 
-#[doc(hidden)]
 impl PlanDir<'_> {
     /// Whether the cluster still trusts the previous CA too.
     pub fn is_rotating(self) -> bool {

@@ -42,6 +42,8 @@ pub struct Inputs {
     pub application: Option<String>,
     /// The certificates of an external CA.
     pub ca: Option<PathBuf>,
+    /// What changes about the single server that the plan grows from.
+    pub server: ServerChange,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -123,12 +125,8 @@ pub(crate) struct Spec {
 }
 
 impl Spec {
-    pub(crate) fn new(
-        inputs: Inputs,
-        server: ServerChange,
-        old: Option<&Self>,
-        new_id: String,
-    ) -> Result<Self, Failure> {
+    pub(crate) fn new(inputs: Inputs, old: Option<&Self>, new_id: String) -> Result<Self, Failure> {
+        let server = inputs.server;
         let old_or = |flag: &str| {
             old.ok_or_else(|| {
                 Failure::usage(format!("{flag} is missing"))

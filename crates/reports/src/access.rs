@@ -29,7 +29,6 @@ pub struct Access {
     /// See [`user_name`].
     pub user: String,
     /// The credential that asked.
-    #[doc(hidden)]
     pub subject: Option<Subject>,
     /// What became of the request.
     pub outcome: Outcome,

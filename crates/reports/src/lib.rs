@@ -16,7 +16,6 @@ mod tally;
 mod totals;
 
 pub use access::{Access, Outcome, accesses};
-pub use common::dates::time_zone;
 pub use history::{Extent, History, Lease, Period, decode};
 pub use query::{Months, Query, user_name};
 pub use report::{Cell, Consumer, Point, Product, Report};

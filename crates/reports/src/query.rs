@@ -18,7 +18,6 @@ pub struct Query {
     /// Its end, exclusive; `None` for now.
     pub to: Option<WallTime>,
     /// Only the pools of this account.
-    #[doc(hidden)]
     pub account: Option<AccountName>,
     /// Only this product.
     pub product: Option<ProductName>,
@@ -58,7 +57,6 @@ impl Default for Query {
 
 /// Whole months: `2026-11`, or `2026-01..2026-12` with both ends.
 #[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
 pub struct Months {
     start: Date,
     end: Date,

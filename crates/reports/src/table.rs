@@ -120,7 +120,6 @@ impl Report {
     }
 
     /// The products in the shape of the other rows.
-    #[doc(hidden)]
     pub fn totals(&self) -> Vec<Consumer> {
         let row = |it: &Product| {
             let Product {

@@ -14,7 +14,6 @@ use crate::scan::{Coverage, scan};
 use crate::tally::Tally;
 
 /// A pool's totals, and those of each license that was used.
-#[doc(hidden)]
 pub type PoolUsage = (Usage, Vec<(LicenseId, Usage)>);
 
 /// Every product's totals for a past period. Later records do not change them, so nodes
@@ -51,7 +50,6 @@ impl Totals {
 
     /// The same, divided among the product's licenses. Without use, `signer` is listed, so that the
     /// statement still says how long the cluster ran.
-    #[doc(hidden)]
     pub fn full_statement_by_license(&self, product: &ProductName, signer: LicenseId) -> Statement {
         let mut licenses = self.licenses(product);
         if licenses.is_empty() {
@@ -62,7 +60,6 @@ impl Totals {
     }
 
     /// The fewer figures that nodes of feature levels 4 and 5 agree on.
-    #[doc(hidden)]
     pub fn statement_by_license(&self, product: &ProductName) -> Statement {
         let mut licenses = self.licenses(product);
         for (_, usage) in &mut licenses {
@@ -77,7 +74,6 @@ impl Totals {
 }
 
 /// Each pool's use in a period that ends no later than the cluster date. It needs no later record.
-#[doc(hidden)]
 pub async fn usage_by_pool(
     history: &mut impl History,
     from: WallTime,

@@ -176,7 +176,7 @@ const CLIENTS_SPAWNED: [u32; 5] = [1, 16, 64, 256, 1_024];
 const CLIENTS_SHARED: [u32; 2] = [1, 16];
 
 impl Bench {
-    #[doc(hidden)]
+    /// Runs the benchmark.
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         if self.scenario.is_some() && (call.global.host.is_some() || call.global.context.is_some())
         {

@@ -60,7 +60,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const UNKNOWN_WITHIN: Duration = Duration::from_secs(2);
 
 impl Demo {
-    #[doc(hidden)]
+    /// Runs the demo.
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()

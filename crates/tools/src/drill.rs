@@ -116,7 +116,7 @@ const BARS_MAX: u64 = 400;
 const STEP_MIN: u64 = 20;
 
 impl Drill {
-    #[doc(hidden)]
+    /// Runs the drill.
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let limits = Limits::read(self.limits.as_deref())?;
         let runtime = admin::connection::runtime()?;

@@ -20,13 +20,12 @@ use ledger::backup::Header;
 use license::keyfile::PASSPHRASE_MIN;
 use serde::Serialize;
 use server::serve::Keys;
-use trine_client::Reason;
+use vendor::passphrase::{self, Typing};
 
 use self::contents::Opened;
 use self::output::{Series, Unfinished};
 use self::take::Taking;
 use super::Call;
-use crate::passphrase::{self, Typing};
 use crate::sealed::{self, Key, Lock};
 
 /// How long the leader may take to write its ledger down.
@@ -62,7 +61,7 @@ pub(crate) struct Backup {
     /// If the server is down or the file cannot be written, try again for so long
     #[arg(long, value_name = "DURATION", value_parser = common::dates::parse_short_duration, conflicts_with_all = ["verify", "from_data"])]
     retry_for: Option<Duration>,
-    /// Leave out history, containers and plan, so that release 0.1.1 can read the file
+    /// Leave out history, containers and plan
     #[arg(long)]
     ledger_only: bool,
     /// Read the data directory of a stopped node instead of asking the cluster
@@ -331,7 +330,6 @@ impl Backup {
         }
         if !report.included.incomplete
             && let Err(error) = connection.operator().record_backup(header.digest).await
-            && error.reason() != Reason::UnknownCall
         {
             let what = format!("the cluster did not record the backup: {error}");
             call.console.progress(format_args!("warning: {what}"));

@@ -36,7 +36,7 @@ impl Credentials {
         let identity = self.role.identity(&self.name)?;
         let plan = PlanDir(&self.dir);
         plan.follow_revocations().await?;
-        let planned = plan.credentials_of(&identity, call.world.wall_time())?;
+        let planned = plan.credentials(&identity, call.world.wall_time())?;
         tell_replaced(call, &planned);
         call.console.result(&planned, |page| match &planned.credentials {
             Some(file) => page.line(format_args!(

@@ -53,9 +53,14 @@ impl Install {
             Bundle::read(io::stdin())?
         };
         let program = std::env::current_exe().map_err(Failure::failed)?;
-        let installer =
-            Installer { program, root: self.root, force: self.force, start: !self.no_start };
-        let done = installer.install_with(&bundle, self.replace_data)?;
+        let installer = Installer {
+            program,
+            root: self.root,
+            force: self.force,
+            start: !self.no_start,
+            replace_data: self.replace_data,
+        };
+        let done = installer.install(&bundle)?;
         call.console.result(&done, |page| {
             let state = if done.written.is_empty() { "up to date" } else { "installed" };
             page.line(format_args!("{} is {state}", done.server));

@@ -86,11 +86,12 @@ impl Plan {
             operator: self.operator,
             application: self.application,
             ca: self.ca,
+            server,
         };
         let (plan, now) = (PlanDir(&self.dir), call.world.wall_time());
         let followed =
             if self.offline { Followed::default() } else { plan.follow_if_up(now).await? };
-        let mut planned = plan.plan_with(inputs, server, now)?;
+        let mut planned = plan.plan(inputs, now)?;
         if let Some(warning) = &followed.warning {
             call.console.progress(format_args!("warning: {warning}"));
         }

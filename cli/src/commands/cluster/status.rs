@@ -272,7 +272,8 @@ impl Status {
 async fn read(
     connection: &Connection,
 ) -> Result<(v1::StatusReply, Vec<wire::v2::Validity>), CallError> {
-    Ok((connection.operator().status().await?, validity::fetch(connection).await?))
+    let operator = connection.operator();
+    Ok((operator.status().await?, validity::fetch(&operator).await?))
 }
 
 impl Report {

@@ -13,7 +13,7 @@ use common::failure::Failure;
 use license::bundle;
 use license::package::Package;
 use serde_json::json;
-use trine_client::{CallError, Reason};
+use trine_client::CallError;
 
 use super::{Call, batch};
 
@@ -86,14 +86,7 @@ fn not_installed(connection: &Connection, error: &CallError) -> Failure {
             "if this file is new, the vendor's records lack your license; send them the file from `trine license receipt` for `trine vendor recover`",
         );
     }
-    // Release 0.1.1 tells the caller to try again.
-    match failure.message().strip_suffix("licenses; ask again later") {
-        Some(limit) if error.reason() == Reason::LedgerFull => {
-            Failure::refused(failure.reason(), format!("{limit}licenses"))
-                .next("upgrade the nodes, then run `trine cluster upgrade`")
-        }
-        _ => failure,
-    }
+    failure
 }
 
 fn show(licenses: &[Installed], page: &mut Page) {

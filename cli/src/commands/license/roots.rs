@@ -7,7 +7,7 @@ use admin::terminal::Page;
 use admin::{summary, terms, validity};
 use common::dates::show_date;
 use serde::Serialize;
-use trine_client::{CallError, Operator, Reason};
+use trine_client::{CallError, Operator};
 use wire::v2::Validity;
 
 /// A license and the root that it is signed under.
@@ -15,9 +15,9 @@ use wire::v2::Validity;
 pub(super) struct WithRoot<'a> {
     #[serde(flatten)]
     license: &'a License,
-    /// As `trine trust list` shows it; null if the leader runs release 0.1.0.
+    /// As `trine trust list` shows it; null if the license was removed meanwhile.
     root_fingerprint: Option<String>,
-    /// Null if the leader runs release 0.1.0.
+    /// Null if the license was removed meanwhile.
     terms: Option<serde_json::Value>,
     /// The exclusive end, counting a running usage period; null if it has none so far.
     end: Option<String>,
@@ -41,10 +41,7 @@ pub(super) async fn fetch<'a>(
     licenses: &'a [License],
     all: &[Validity],
 ) -> Result<Vec<WithRoot<'a>>, CallError> {
-    let roots = match operator.list_license_roots().await {
-        Err(error) if error.reason() == Reason::UnknownCall => Vec::new(),
-        listed => listed?.roots,
-    };
+    let roots = operator.list_license_roots().await?.roots;
     let roots: BTreeMap<_, _> = roots.iter().map(|root| (&root.license, root)).collect();
     let all_terms = terms::fetch(operator).await?;
     let all_terms: BTreeMap<_, _> = all_terms.iter().map(|terms| (&terms.license, terms)).collect();

@@ -115,7 +115,7 @@ impl<'a> Layout<'a> {
                 );
                 *rows.entry(key).or_default() += license.seats;
             }
-            // Nodes of release 0.1.1 list no licenses.
+            // A product that lists no licenses still gets its row.
             if rows.is_empty() {
                 let key = (0, expiry(product.ends_ms), feature_version(&product.version));
                 rows.insert(key, product.total.unwrap_or(0));

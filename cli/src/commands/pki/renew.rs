@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::authority::{issue_to, validity};
+use admin::authority::{issue, open_authority, validity};
 use admin::certificates::{self, Filed};
 use admin::terminal::Tone;
 use clap::Args;
@@ -15,7 +15,7 @@ use pki::{Identity, Summary};
 use serde::Serialize;
 
 use super::list::ends_within;
-use super::{Written, open_authority, written};
+use super::{Written, written};
 use crate::commands::Call;
 
 /// Renew certificates, keeping their identities and names
@@ -66,8 +66,7 @@ impl Renew {
         for (identity, old) in chosen {
             certificates::keep(&self.dir, &old)?;
             let (hosts, validity) = (&old.certificate.hosts, validity(self.days, &call.world));
-            let stem =
-                issue_to(&authority, &self.dir, &identity, hosts, validity, Existing::Replace)?;
+            let stem = issue(&authority, &self.dir, &identity, hosts, validity, Existing::Replace)?;
             let identity = identity.to_string();
             renewed.push(written(&self.dir, &stem, identity, self.days, &authority, &call.world)?);
         }

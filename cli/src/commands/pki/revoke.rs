@@ -98,7 +98,7 @@ impl From<v1::RevokedCertificate> for Row {
 
 impl Revoked {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             let listed = connection.operator().list_revoked().await;
             let listed = listed.map_err(|error| connection.unread(&error))?;
@@ -116,13 +116,16 @@ impl Revoke {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let name = self.which.as_ref().filter(|it| !it.is_file() && !self.superseded);
         let identity = name.and_then(|it| names::identity(&it.to_string_lossy()));
-        connection::runtime()?.block_on(async {
+        connection::block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await;
             let mut chosen = match (self.chosen(), &identity, &connection) {
                 // A restore forgets the certificates that were issued after its backup.
-                (Err(_), Some(identity), Ok(connection)) if names::was_restored(connection).await => {
+                (Err(_), Some(identity), Ok(connection))
+                    if names::was_restored(connection).await =>
+                {
                     let dir = self.dir.display();
-                    let doubt = format!("{dir} has no certificate of {identity}, so check the spelling");
+                    let doubt =
+                        format!("{dir} has no certificate of {identity}, so check the spelling");
                     if !self.yes {
                         confirm(call, &[doubt])?;
                     }
@@ -158,7 +161,8 @@ impl Revoke {
             let caller = certificates::own(&connection.target).and_then(|own| own.identity.ok());
             let other = identity.filter(|it| Some(it) != caller.as_ref());
             names.extend(other.map(|it| Name::of(&it, call.world.wall_time())));
-            let names = names::revoke(call, &connection, &self.dir, names, chosen.is_empty()).await?;
+            let names =
+                names::revoke(call, &connection, &self.dir, names, chosen.is_empty()).await?;
             let mut revoked = Vec::new();
             for filed in chosen {
                 let der = filed.certificate.der.to_vec();

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin::policy::warnings_with;
 use clap::Args;
 use common::failure::Failure;
 use common::text::visible;
@@ -60,8 +59,9 @@ pub(super) struct Apply {
 impl Check {
     pub(super) async fn run(self, call: &Call) -> Result<(), Failure> {
         let (policy, licenses) = read(&self.file)?;
-        let compare =
-            async { warnings_with(&connect(call).await?.operator(), &policy, &licenses).await };
+        let compare = async {
+            admin::policy::warnings(&connect(call).await?.operator(), &policy, &licenses).await
+        };
         let mut warnings = None;
         if !self.offline {
             let compared = tokio::time::timeout(CHECK_TIMEOUT, compare).await;
@@ -91,7 +91,7 @@ impl Apply {
         let (policy, licenses) = read(&self.file)?;
         let connection = connect(call).await?;
         let current = admin::policy::current(&connection.operator()).await?;
-        let warnings = warnings_with(&connection.operator(), &policy, &licenses).await?;
+        let warnings = admin::policy::warnings(&connection.operator(), &policy, &licenses).await?;
         let diff = policy::diff(&current.policy.source, &policy.source);
         if !call.console.json() {
             // A closed pipe must not look like a successful apply.

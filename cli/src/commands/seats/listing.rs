@@ -207,19 +207,6 @@ impl Checkout {
     }
 }
 
-impl From<v1::SeatsReply> for Listed {
-    fn from(reply: v1::SeatsReply) -> Self {
-        let holder = |seat| v2::Holder { seat: Some(seat), ..Default::default() }.into();
-        let queued = |waiter| v2::QueuedRequest { waiter: Some(waiter), checkout: None }.into();
-        Self {
-            as_of_ms: reply.as_of.unwrap_or_default().stamp_ms,
-            seats: reply.seats.into_iter().map(holder).collect(),
-            waiting: reply.waiters.into_iter().map(queued).collect(),
-            filters_names: false,
-        }
-    }
-}
-
 impl From<v2::Holder> for Seat {
     fn from(holder: v2::Holder) -> Self {
         let seat = holder.seat.unwrap_or_default();

@@ -64,9 +64,7 @@ impl List {
         if is_report {
             return self.summarize(call, &source, &told).await;
         }
-        let mut listing = Listing::new(self.filter(), self.user.as_deref(), self.window)
-            .of_project(self.project.clone())
-            .of_account(self.account.clone());
+        let mut listing = Listing::new(self.filter(), self.window);
         let (pseudonyms, mut out) = (self.key.open(call)?, Out::new(&self, call)?);
         let mut print = |mut entry| {
             pseudonyms.iter().for_each(|it| it.hide(&mut entry));
@@ -124,6 +122,8 @@ impl Out {
         match self {
             Self::Csv { writer, details } => {
                 escape_formulas(&mut entry);
+                // They have no column, and the writer refuses a map.
+                entry.details.tokens.clear();
                 match details {
                     true => writer.serialize((entry.row, entry.details)).map_err(csv_failure),
                     false => writer.serialize(entry.row).map_err(csv_failure),

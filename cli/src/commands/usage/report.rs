@@ -87,7 +87,7 @@ impl Report {
             }
             signer.by_license = may_divide && may_have_several_prices(licenses);
             let show = |read, pages| progress.set(read, pages);
-            file.extend(signer.report_with_progress(product, "", period, show).await?);
+            file.extend(signer.report(product, "", period, &show).await?);
         }
         drop((progress, signed));
         let reports = license::report::read_unverified(&file).map_err(Failure::failed)?;

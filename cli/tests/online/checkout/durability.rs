@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Purpose;
+use devcluster::Server;
 use serde_json::{Value, json};
-use trine_cli::devcluster::Server;
 use trine_client::Standing;
 
 use super::Site;

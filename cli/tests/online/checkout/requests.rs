@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::{Credential, Purpose};
+use devcluster::Server;
 use serde_json::json;
 use tonic::Code;
-use trine_cli::devcluster::Server;
 use trine_client::{Client, Endpoint, Item};
 use wire::{v1, v2};
 

@@ -1,9 +1,9 @@
 //! Outage tolerance of a job that is cut off from a working cluster.
 
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use trine_cli::devcluster::Server;
 
 use super::{degraded, words};
 use crate::caller::{Running, eventually};

@@ -3,7 +3,7 @@
 //! Each host is a loopback address and a directory. The balancers are not started, because
 //! they listen on all interfaces and their virtual IP needs root.
 
-use trine_cli::devcluster::{Ports, Server};
+use devcluster::{Ports, Server};
 
 use super::{as_vendor, install_license, run, words};
 use crate::caller::Caller;

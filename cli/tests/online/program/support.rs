@@ -3,13 +3,13 @@
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
 
+use devcluster::Server;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use procfs::process::Process;
 use tempfile::TempDir;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use trine_cli::devcluster::Server;
 
 use super::shared;
 use crate::caller::{Caller, Running, eventually};

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use devcluster::Server;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
@@ -10,7 +11,6 @@ use tokio_rustls::TlsAcceptor;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use tower::ServiceExt as _;
-use trine_cli::devcluster::Server;
 use trine_client::clock::{BootClock, Clock};
 use trine_client::{AcquireError, CallError, LeaseId, Reason, Seat, Standing};
 use wire::v1::acquire_reply::Outcome;
@@ -34,7 +34,7 @@ struct Fake {
     cluster: LicensingClient<Channel>,
     request: AlterRequest,
     reply: AlterReply,
-    /// `None` for a server of release 0.1.4, which knows neither proofs of units nor their fields.
+    /// `None` for a server that is too old to prove a charge.
     consume: Option<AlterConsume>,
     proof: Mutex<Vec<u8>>,
 }
@@ -256,12 +256,12 @@ fn a_charge_without_the_matching_proof_is_unknown_and_its_retry_pays_once() {
 }
 
 #[test]
-fn an_older_server_charges_without_a_proof_unless_one_is_required() {
+fn a_server_that_does_not_know_the_call_charges_nothing() {
     license("older", &["--seats", "1", "--units", "100"]);
     let cluster = shared();
     let client = pinned(cluster, Some(start(|_| {}, |_| {}, None)));
-    let error = cluster.block_on(client.consume("older", 7).require_proof().send()).unwrap_err();
-    assert!(matches!(error, CallError::NotDone(why) if why.reason == Reason::LevelTooLow));
-    let consumed = cluster.block_on(client.consume("older", 1).send()).unwrap();
-    assert_eq!((consumed.remaining, consumed.proved), (99, false));
+    let error = cluster.block_on(client.consume("older", 7).send()).unwrap_err();
+    assert_eq!(error.reason(), Reason::UnknownCall, "{error}");
+    let consumed = cluster.block_on(pinned(cluster, None).consume("older", 1).send()).unwrap();
+    assert_eq!(consumed.remaining, 99);
 }

@@ -4,12 +4,12 @@ use std::fs::File;
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
+use admin::world::World;
+use devcluster::{DevCluster, Plan, Ports, Server};
 use license::product::ProductName;
 use plan::{Bundle, Inputs, PlanDir};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-use trine_cli::devcluster::{DevCluster, Plan, Ports, Server};
-use trine_cli::world::World;
 use trine_client::content::Protected;
 use vendor::directory::VendorDir;
 

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use devcluster::Server;
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
 use pki::{Ca, Pem, Trust};
@@ -10,7 +11,6 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
-use trine_cli::devcluster::Server;
 
 use crate::caller::eventually;
 use crate::cluster::{Cluster, word};

@@ -15,7 +15,6 @@ const PROBE_MAX: Duration = Duration::from_secs(3);
 
 impl Target {
     /// Whether this is a sign-in or a joined server. Its file stands for both the CA and the token.
-    #[doc(hidden)]
     pub fn is_sign_in(&self) -> bool {
         let is_both = matches!(&self.credential, Credential::TokenFile(it) if *it == self.ca);
         is_both && (self.has_extension("json") || self.has_extension("credentials"))
@@ -23,7 +22,6 @@ impl Target {
 
     /// Whether this is a joined server, or another file in a folder of servers. Without `nodes`,
     /// it is asked alone, and only at `hosts`.
-    #[doc(hidden)]
     pub fn is_joined(&self) -> bool {
         self.is_sign_in()
             && (trine_client::join::is_record(&self.ca) || self.has_extension("credentials"))
@@ -111,7 +109,6 @@ pub(super) fn may_name_joined(environment: Environment<'_>) -> bool {
 }
 
 /// The file and the servers of each sign-in that applies, newest first.
-#[doc(hidden)]
 pub fn sign_ins(environment: Environment<'_>) -> Vec<(PathBuf, Vec<Endpoint>)> {
     Store::selected(|name| environment(name)?.into_string().ok())
 }

@@ -3,7 +3,7 @@
 use super::finding::Finding;
 use crate::connection::Connection;
 
-/// Asks the leader. One of an older release does not know the call.
+/// Asks the leader. Other findings explain why it may not answer.
 pub(crate) async fn findings(connection: &Connection) -> Vec<Finding> {
     let cloned = connection.operator().admission().await.unwrap_or_default().cloned;
     let finding = |name: String| {

@@ -8,7 +8,7 @@ use super::finding::Finding;
 use super::observations::Observations;
 use crate::connection::Connection;
 
-/// Asks each node that has answered. One of an older release does not know the call.
+/// Asks each node that has answered.
 pub(super) async fn findings(connection: &Connection, seen: &Observations) -> Vec<Finding> {
     let ask = async |address: &str| {
         let node = connection.operator().at(Endpoint::parse(address).ok()?);

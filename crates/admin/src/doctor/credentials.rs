@@ -22,7 +22,6 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     let answering = seen.nodes.iter().filter(|node| node.answer.is_ok());
     let nodes = answering.filter_map(|node| Endpoint::parse(&node.address).ok());
     let ask = |node| async move { connection.operator().at(node).list_expiring().await };
-    // A node of an older release does not know the call.
     let replies = join_all(nodes.map(ask)).await.into_iter().flatten();
     let mut expiring: Vec<_> = replies.flat_map(|reply| reply.credentials).collect();
     // A node whose clock is ahead reports credentials that have time left.

@@ -3,12 +3,10 @@
 use serde::Serialize;
 
 /// Advice that the command line shortens if it knows the cluster's plan.
-#[doc(hidden)]
 pub const FORM: &str = "if it has a plan, form it with `trine cluster form`; otherwise enroll the \
     nodes and run `trine cluster init`";
 
 /// Advice that the command line replaces if it knows the cluster's plan.
-#[doc(hidden)]
 pub const INSTALL_CERTIFICATE: &str = "copy the new certificate and key to the node";
 
 /// How bad it is.

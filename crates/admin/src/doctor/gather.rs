@@ -126,7 +126,13 @@ async fn status(connection: &Connection) -> Result<(v1::StatusReply, Vec<v2::Val
     // Listing many licenses may take longer than finding the leader.
     let both = async {
         found?;
-        Ok::<_, CallError>((operator.status().await?, validity::fetch(connection).await?))
+        let status = operator.status().await?;
+        let validity = match validity::fetch(&operator).await {
+            // The finding about the leader's build says what to do. The cluster has a quorum.
+            Err(error) if error.reason() == Reason::UnknownCall => Vec::new(),
+            listed => listed?,
+        };
+        Ok::<_, CallError>((status, validity))
     };
     both.await.map_err(|error| Problem::from(&error))
 }

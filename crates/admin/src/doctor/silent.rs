@@ -81,6 +81,6 @@ mod tests {
     fn a_balancer_is_blamed_only_if_its_own_probe_of_the_other_passes() {
         assert_eq!(blamed(Some(false), Some(true)), ["balancer b"]);
         assert!(blamed(Some(false), Some(false)).is_empty(), "a firewall between them");
-        assert!(blamed(Some(false), None).is_empty(), "an older release");
+        assert!(blamed(Some(false), None).is_empty(), "no probe result");
     }
 }

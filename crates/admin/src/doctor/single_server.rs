@@ -16,7 +16,6 @@ pub fn address(status: &v1::StatusReply) -> Option<&str> {
 }
 
 /// Whether the connection leads to a single server that answers.
-#[doc(hidden)]
 pub async fn is_reached(connection: &crate::connection::Connection) -> bool {
     connection.operator().status_without_licenses().await.is_ok_and(|it| address(&it).is_some())
 }

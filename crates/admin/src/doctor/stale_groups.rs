@@ -1,13 +1,7 @@
 //! LDAP groups of the site policy that are not in sync with the directory.
 
 use super::finding::Finding;
-use crate::connection::Connection;
 use crate::policy::Current;
-
-/// Asks the leader for the policy. Other findings explain why it may not answer.
-pub async fn findings(connection: &Connection) -> Vec<Finding> {
-    of(&crate::policy::current(&connection.operator()).await.unwrap_or_default())
-}
 
 pub(super) fn of(current: &Current) -> Vec<Finding> {
     let findings = current.policy.groups.iter().filter_map(|group| {

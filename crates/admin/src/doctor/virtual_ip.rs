@@ -16,7 +16,7 @@ use crate::connection::Connection;
 /// Longer than the virtual IP takes to move, during which both or neither may hold it.
 const SETTLE: Duration = Duration::from_millis(1_500);
 
-/// Asks the nodes what the balancers report. Nodes of release 0.1.1 know nothing.
+/// Asks the nodes what the balancers report.
 pub(super) async fn findings(connection: &Connection, seen: &Observations) -> Vec<Finding> {
     let is_closed = seen.doors.iter().any(|door| door.answer.is_err());
     let ask = async |node: &Seen<v1::NodeStatusReply>| {

@@ -62,7 +62,9 @@ impl Round<'_> {
             if stock.left < *below || missing > 0 {
                 let end = WallTime(self.now.0 / 1_000 * 1_000);
                 let report = File(
-                    self.signer.report(product, license, (end.plus_millis(-1_000), end)).await?,
+                    self.signer
+                        .report(product, license, (end.plus_millis(-1_000), end), &|_, _| ())
+                        .await?,
                 );
                 if self.portal.refill(&LowStock { report, left: stock.left, missing }).await? {
                     refilled.insert(product.clone());
@@ -77,7 +79,6 @@ impl Round<'_> {
 }
 
 /// Ends the pause between two syncs early when a stock has halved or has refused a request.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct StockWatch(Stocks);
 

@@ -65,7 +65,10 @@ impl Round<'_> {
             let inner = self.boundaries.iter().copied().filter(|it| from < *it && *it < until);
             let ends: Vec<_> = [from].into_iter().chain(inner).chain([until]).collect();
             for period in ends.windows(2).flat_map(|it| periods(it[0], it[1])).take(REPORTS_MAX) {
-                let report = self.signer.report(&synced.product, &synced.license, period).await?;
+                let report = self
+                    .signer
+                    .report(&synced.product, &synced.license, period, &|_, _| ())
+                    .await?;
                 self.upload(report, synced).await?;
             }
         }

@@ -12,7 +12,6 @@ use ledger::time::ClusterTime;
 use ledger::usage::Held;
 use ledger::usage::audit::Charged;
 use license::product::{LicenseId, ProductName, WallTime};
-use license::report::Usage;
 use reports::{Extent, History, Lease, Period, PoolUsage, Query, Report};
 use tokio::time::Instant;
 use trine_client::Operator;
@@ -49,18 +48,7 @@ pub async fn report(
     reports::report(&mut Cluster { operator, progress, last: None }, query, &groups).await
 }
 
-/// Each pool's use in a period that ends no later than the cluster date.
-pub async fn usage_by_pool(
-    operator: &Operator,
-    from: WallTime,
-    to: WallTime,
-) -> Result<BTreeMap<ProductName, Usage>, Failure> {
-    let pools = usage_by_license(operator, from, to).await?;
-    Ok(pools.into_iter().map(|(pool, (usage, _))| (pool, usage)).collect())
-}
-
-/// The same, with the use of each license.
-#[doc(hidden)]
+/// The use of each pool and its licenses, in a period that ends no later than the cluster date.
 pub async fn usage_by_license(
     operator: &Operator,
     from: WallTime,
@@ -70,7 +58,6 @@ pub async fn usage_by_license(
 }
 
 /// A cluster's history, for the functions of [`reports`].
-#[doc(hidden)]
 pub fn history_of(operator: &Operator) -> impl History {
     Cluster { operator, progress: &|_, _| {}, last: None }
 }

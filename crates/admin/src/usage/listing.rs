@@ -1,6 +1,6 @@
 //! The records of all feature levels, as `trine usage` lists them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::dates::{show_date, show_millis};
@@ -10,7 +10,6 @@ use ledger::policy::project_key;
 use ledger::usage::detail::{Detail, DetailedPage};
 use ledger::usage::{Fact, Held, Page};
 use ledger::view::Flags;
-use license::account::AccountName;
 use license::product::{LicenseId, ProductName};
 use serde::Serialize;
 
@@ -55,16 +54,11 @@ pub struct Details {
     pub tokens: BTreeMap<String, u32>,
 }
 
-/// Turns pages into entries, in order. Like [`Rows`], it holds them back for the window.
+/// Turns pages into entries, in order. It holds them back for the window.
 #[derive(Debug)]
 pub struct Listing {
     filter: Filter,
-    user: Option<String>,
-    project: Option<String>,
-    account: Option<AccountName>,
     rows: Rows,
-    /// One for each row that is held back.
-    details: VecDeque<Details>,
     products: BTreeMap<LicenseId, ProductName>,
     /// By seat, for the records that do not repeat them.
     live: BTreeMap<u64, Details>,
@@ -73,33 +67,12 @@ pub struct Listing {
 }
 
 impl Listing {
-    /// The entries that pass `filter` and, if it is set, belong to `user`.
-    pub fn new(filter: Filter, user: Option<&str>, window: Duration) -> Self {
-        let (user, rows) = (user.map(str::to_lowercase), Rows::new(Filter::default(), window));
-        let (details, products, live, units_project) = Default::default();
-        Self {
-            filter,
-            user,
-            project: None,
-            account: None,
-            rows,
-            details,
-            products,
-            live,
-            units_project,
-        }
-    }
-
-    /// Keeps only the entries of a project's leases, if one is given.
-    #[must_use]
-    pub fn of_project(self, project: Option<String>) -> Self {
-        Self { project: project.as_deref().map(project_key), ..self }
-    }
-
-    /// Keeps only the entries of an account's products, if one is given.
-    #[must_use]
-    pub fn of_account(self, account: Option<AccountName>) -> Self {
-        Self { account, ..self }
+    /// The entries that pass `filter`. A denial counts as served if a grant follows within `window`.
+    pub fn new(mut filter: Filter, window: Duration) -> Self {
+        filter.user = filter.user.as_deref().map(str::to_lowercase);
+        filter.project = filter.project.as_deref().map(project_key);
+        let (products, live, units_project) = Default::default();
+        Self { filter, rows: Rows::new(window), products, live, units_project }
     }
 
     /// Reads a page, and returns the entries that are settled now.
@@ -142,21 +115,15 @@ impl Listing {
                 entry.row.product = self.products.get(&license).and_then(text);
             }
             if !entry.row.what.is_empty() && self.takes(&entry) {
-                self.rows.push(page.time, entry.row, names(detail));
-                self.details.push_back(entry.details);
+                self.rows.push(page.time, entry, names(detail));
             }
         }
-        let rows = self.rows.settled(page.time);
-        self.details
-            .drain(..rows.len())
-            .zip(rows)
-            .map(|(details, row)| Entry { row, details })
-            .collect()
+        self.rows.settled(page.time)
     }
 
     /// The entries that are left after the last page.
     pub fn finish(self) -> impl Iterator<Item = Entry> {
-        self.rows.finish().zip(self.details).map(|(row, details)| Entry { row, details })
+        self.rows.finish()
     }
 
     /// Tracks the names of live leases, and returns those of the record's lease.
@@ -215,12 +182,13 @@ impl Listing {
         product.as_ref().is_none_or(|it| {
             let names = [&row.product, &details.paid_for].into_iter().flatten();
             names.chain(details.tokens.keys()).any(|name| name == it.as_str())
-        }) && self.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
+        }) && self.filter.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
             && holder.as_ref().is_none_or(|it| row.holder.as_deref() == Some(it.as_str()))
             && subject.as_ref().is_none_or(|it| row.subject.as_deref() == Some(it.as_str()))
-            && (self.project.is_none()
-                || details.project.as_deref().map(project_key) == self.project)
-            && (self.user.is_none() || user.map(|name| name.to_lowercase()) == self.user)
+            && (self.filter.project.is_none()
+                || details.project.as_deref().map(project_key) == self.filter.project)
+            && (self.filter.user.is_none()
+                || user.map(|name| name.to_lowercase()) == self.filter.user)
     }
 }
 

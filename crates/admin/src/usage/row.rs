@@ -8,9 +8,11 @@ use ledger::command::Ending;
 use ledger::name::{HolderName, Subject};
 use ledger::time::ClusterTime;
 use ledger::usage::{Fact, Held, Page, Record};
+use license::account::AccountName;
 use license::product::{ProductName, WallTime};
 use serde::Serialize;
 
+use super::listing::Entry;
 use super::source::Dates;
 
 /// One record. The columns of `--csv` and the fields of `--json`.
@@ -71,25 +73,20 @@ pub struct Filter {
     pub holder: Option<HolderName>,
     /// Of this subject.
     pub subject: Option<Subject>,
-}
-
-impl Filter {
-    /// Whether a record of this page is asked for.
-    pub fn takes(&self, page: &Page, fact: &Fact) -> bool {
-        self.dates.contain(page.date)
-            && self.product.as_ref().is_none_or(|wanted| fact.product() == Some(wanted))
-            && self.holder.as_ref().is_none_or(|wanted| fact.holder() == Some(wanted))
-            && self.subject.as_ref().is_none_or(|wanted| fact.subject() == Some(wanted))
-    }
+    /// Of this user, in any case.
+    pub user: Option<String>,
+    /// Of this project's leases.
+    pub project: Option<String>,
+    /// Of this account's products.
+    pub account: Option<AccountName>,
 }
 
 /// Rows on their way out, in order. A denial waits until it is known whether
 /// the same subject and holder were served within the window.
 #[derive(Debug)]
-pub struct Rows {
-    filter: Filter,
+pub(super) struct Rows {
     window: u64,
-    waiting: VecDeque<(ClusterTime, Names, Row)>,
+    waiting: VecDeque<(ClusterTime, Names, Entry)>,
     /// How many rows have left `waiting`.
     passed: usize,
     /// The positions of the waiting denials, by caller.
@@ -101,45 +98,34 @@ pub(super) type Names = [Option<String>; 2];
 type Caller = (Option<String>, Option<String>, Names);
 
 impl Rows {
-    /// Rows that pass `filter`; a denial is made good by a grant within `window`.
-    pub fn new(filter: Filter, window: Duration) -> Self {
+    /// A denial counts as served if a grant follows within `window`.
+    pub(super) fn new(window: Duration) -> Self {
         let window = u64::try_from(window.as_millis()).unwrap_or(u64::MAX);
-        Self { filter, window, waiting: VecDeque::new(), passed: 0, denied: BTreeMap::new() }
-    }
-
-    /// Reads a page; gives the rows that are settled now.
-    pub fn read(&mut self, page: &Page) -> Vec<Row> {
-        for (record, number) in page.records.iter().zip(page.first_record..) {
-            if let Fact::Granted { seat, .. } = &record.fact {
-                self.serve(page.time, seat, Names::default());
-            }
-            if self.filter.takes(page, &record.fact) {
-                self.push(page.time, row(page, record, number), Names::default());
-            }
-        }
-        self.settled(page.time)
+        Self { window, waiting: VecDeque::new(), passed: 0, denied: BTreeMap::new() }
     }
 
     /// The rows that are left when nothing more comes.
-    pub fn finish(self) -> impl Iterator<Item = Row> {
-        self.waiting.into_iter().map(|(.., row)| row)
+    pub(super) fn finish(self) -> impl Iterator<Item = Entry> {
+        self.waiting.into_iter().map(|(.., entry)| entry)
     }
 
-    pub(super) fn push(&mut self, time: ClusterTime, row: Row, names: Names) {
+    pub(super) fn push(&mut self, time: ClusterTime, entry: Entry, names: Names) {
+        let row = &entry.row;
         if row.served_later.is_some() {
             let caller = (row.subject.clone(), row.holder.clone(), names.clone());
             let denied = self.denied.entry(caller).or_default();
             denied.push_back(self.passed + self.waiting.len());
         }
-        self.waiting.push_back((time, names, row));
+        self.waiting.push_back((time, names, entry));
     }
 
     /// Takes the rows whose window has ended.
-    pub(super) fn settled(&mut self, now: ClusterTime) -> Vec<Row> {
+    pub(super) fn settled(&mut self, now: ClusterTime) -> Vec<Entry> {
         let is_settled =
             |(time, ..): &mut (ClusterTime, _, _)| now.millis_since(*time) > self.window;
-        let mut rows = Vec::new();
-        while let Some((_, names, row)) = self.waiting.pop_front_if(is_settled) {
+        let mut entries = Vec::new();
+        while let Some((_, names, entry)) = self.waiting.pop_front_if(is_settled) {
+            let row = &entry.row;
             if row.served_later == Some("no")
                 && let caller = (row.subject.clone(), row.holder.clone(), names)
                 && let Some(denied) = self.denied.get_mut(&caller)
@@ -150,9 +136,9 @@ impl Rows {
                 }
             }
             self.passed += 1;
-            rows.push(row);
+            entries.push(entry);
         }
-        rows
+        entries
     }
 
     pub(super) fn serve(
@@ -163,7 +149,7 @@ impl Rows {
     ) {
         let caller = (Some(subject.to_string()), Some(holder.to_string()), names);
         for position in self.denied.remove(&caller).unwrap_or_default() {
-            let (denied, _, row) = &mut self.waiting[position - self.passed];
+            let (denied, _, Entry { row, .. }) = &mut self.waiting[position - self.passed];
             let later_ms = time.millis_since(*denied);
             if later_ms > self.window {
                 continue;

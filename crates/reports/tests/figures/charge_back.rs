@@ -13,7 +13,7 @@ const DECEMBER: u64 = 11 * DAY;
 
 fn in_zone(zone: &str, months: &str) -> Query {
     let mut query = Query::default();
-    query.zone = reports::time_zone(zone).unwrap();
+    query.zone = common::dates::time_zone(zone).unwrap();
     (query.from, query.to) = months.parse::<Months>().unwrap().period(&query.zone);
     query
 }

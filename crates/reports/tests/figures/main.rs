@@ -291,7 +291,7 @@ fn the_heat_map_and_timeline_follow_the_time_zone_and_the_capacity() {
     site.at(2 * HOUR).release(lease);
     site.license(support::terms("cad", 1, 2, 1, 3));
     let mut asked = query(0..3 * HOUR);
-    (asked.zone, asked.points) = (reports::time_zone("-01:30").unwrap(), 4);
+    (asked.zone, asked.points) = (common::dates::time_zone("-01:30").unwrap(), 4);
     let report = site.at(DAY).report(&asked);
     let heat = report.products[0].heat_map;
     assert_eq!(

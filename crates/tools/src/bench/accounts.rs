@@ -44,7 +44,7 @@ impl Accounts {
         let before = memory().await?;
 
         let pools: Vec<_> = (0..count).map(|number| format!("a{number}/{PRODUCT}")).collect();
-        spawned.cluster.license_products(&pools, seats).await?;
+        spawned.cluster.license_products(&pools, seats, None).await?;
         let sign_in = |number| accounts.sign_in(connection, number);
         stream::iter(0..count).map(Ok).try_for_each_concurrent(AT_ONCE, sign_in).await?;
 

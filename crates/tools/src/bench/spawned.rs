@@ -119,7 +119,7 @@ impl Spawned {
         if let Some(Step { product, clients, .. }) = of_units.iter().max_by_key(|step| step.clients)
         {
             self.cluster
-                .license_with_units(std::slice::from_ref(product), *clients, Some(1 << 40))
+                .license_products(std::slice::from_ref(product), *clients, Some(1 << 40))
                 .await?;
         }
         let Some(largest) = steps.iter().max_by_key(|step| step.clients) else { return Ok(()) };
@@ -133,7 +133,7 @@ impl Spawned {
         }
         console.progress(format_args!("Licensing {count} products"));
         let products: Vec<_> = (1..count).map(|number| product_name(PRODUCT, number)).collect();
-        self.cluster.license_products(&products, seats).await
+        self.cluster.license_products(&products, seats, None).await
     }
 
     pub(super) fn target(&self, purpose: Purpose) -> Target {

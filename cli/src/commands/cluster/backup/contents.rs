@@ -1,8 +1,9 @@
 //! What a backup file holds, and reading it.
 //!
-//! Inside the encryption: a single server's [`Keys`], if any, then the ledger's backup. Release
-//! 0.1.1 and `--ledger-only` end there. Otherwise a line of text follows, then blocks, each
-//! behind its length (u32, little-endian): [`Secrets`] as JSON, and the pages of the history.
+//! Inside the encryption: a single server's [`Keys`], if any, then the ledger's backup. A file
+//! ends there if it was taken with `--ledger-only`, or by a release before 0.2.0 below feature
+//! level 3. Otherwise a line of text follows, then blocks, each behind its length (u32,
+//! little-endian): [`Secrets`] as JSON, and the pages of the history.
 
 use std::io::{self, BufRead as _, BufReader, Cursor, Read, Write};
 use std::path::{Path, PathBuf};

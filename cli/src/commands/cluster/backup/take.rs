@@ -106,10 +106,6 @@ impl<'a> Taking<'a> {
         replies.retain(|id, it| {
             status.nodes.iter().any(|node| node.id == *id) && !it.container.is_empty()
         });
-        // Until the cluster uses something new, release 0.1.1 must be able to read its backups.
-        if replies.is_empty() && status.level < 3 {
-            return Ok(());
-        }
         let lacking = status.nodes.iter().filter(|node| !replies.contains_key(&node.id));
         for node in lacking.filter(|_| !replies.is_empty()) {
             let what = format!(

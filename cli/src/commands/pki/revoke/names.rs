@@ -60,11 +60,8 @@ pub(super) async fn was_restored(connection: &Connection) -> bool {
 }
 
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Name>, Failure> {
-    match connection.operator().revoked_names().await {
-        Ok(names) => Ok(names.into_iter().map(Name::from).collect()),
-        Err(error) if error.reason() == Reason::UnknownCall => Ok(Vec::new()),
-        Err(error) => Err(connection.unread(&error)),
-    }
+    let names = connection.operator().revoked_names().await;
+    Ok(names.map_err(|error| connection.unread(&error))?.into_iter().map(Name::from).collect())
 }
 
 pub(super) fn recorded(dir: &Path) -> Vec<Name> {
@@ -87,10 +84,7 @@ pub(super) async fn revoke(
             Ok(name) => revoked.push(Name::from(name)),
             Err(error)
                 if !is_needed
-                    && matches!(
-                        error.reason(),
-                        Reason::UnknownCall | Reason::LevelTooLow | Reason::LedgerFull
-                    ) => {}
+                    && matches!(error.reason(), Reason::LevelTooLow | Reason::LedgerFull) => {}
             Err(error) => return Err(connection.failed(&error)),
         }
     }

@@ -1,14 +1,19 @@
-//! The builds: one and the same, and none too old for the feature level.
+//! The builds: one and the same, and none too old for this release or the feature level.
 
 use std::collections::BTreeSet;
 
+use license::build::BuildVersion;
 use wire::v1;
 
 use super::super::finding::Finding;
 use super::super::observations::{Observations, name};
 
+/// The oldest release that works together with this one.
+const OLDEST: BuildVersion = BuildVersion { major: 0, minor: 1, patch: 5 };
+
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     let mut findings: Vec<Finding> = versions(seen).into_iter().collect();
+    findings.extend(seen.answering().filter_map(unsupported));
     if let Ok(status) = &seen.cluster {
         findings.extend(status.nodes.iter().filter_map(|node| too_old(seen, status, node)));
         findings.extend(can_rise(seen, status));
@@ -29,6 +34,17 @@ fn versions(seen: &Observations) -> Option<Finding> {
         "cluster",
         format!("the nodes run different builds: {}", each.join(", ")),
         "finish the upgrade; mixed builds serve meanwhile",
+    ))
+}
+
+/// A release from which there is no rolling upgrade. It also lacks calls that other checks need.
+fn unsupported(node: &v1::NodeStatusReply) -> Option<Finding> {
+    let version = BuildVersion::parse(&node.version).ok().filter(|version| *version < OLDEST)?;
+    Some(Finding::error(
+        "BUILD_TOO_OLD",
+        name(node.id),
+        format!("it runs release {version}, and this release works only with {OLDEST} or later"),
+        "stop all nodes, upgrade them, and start them again; until then, some checks are skipped",
     ))
 }
 

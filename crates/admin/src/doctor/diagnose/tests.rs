@@ -55,7 +55,7 @@ fn node(id: u64) -> Seen<v1::NodeStatusReply> {
     };
     let answer = v1::NodeStatusReply {
         id,
-        version: "0.1.0".into(),
+        version: "0.1.5".into(),
         formed: true,
         cluster_id: "c1".into(),
         checkup: Some(checkup),

@@ -82,3 +82,10 @@ fn a_build_that_is_too_old_for_the_level_is_an_error() {
     };
     assert_eq!(found(stopped), [error("NODE_DOWN", "node-2"), error("BUILD_TOO_OLD", "node-2")]);
 }
+
+#[test]
+fn a_release_without_a_rolling_upgrade_is_an_error() {
+    let change = |seen: &mut Observations| seen.node(2).version = "0.1.4".into();
+    let expected = [error("BUILD_TOO_OLD", "node-2"), warning("VERSIONS_DIFFER", "cluster")];
+    assert_eq!(found(change), expected);
+}
