@@ -2,7 +2,6 @@
 
 use common::detail::Detail;
 use rest::Problem;
-use trine_client::retry::BEHIND_AGENT;
 use trine_client::{CallError, Failure, Outcome, Reason};
 
 pub(crate) fn failure(outcome: Outcome, reason: Reason, message: impl Into<String>) -> Failure {
@@ -25,11 +24,10 @@ pub(crate) fn upstream(error: CallError) -> Failure {
 /// Says that the agent runs, if the failure could be taken for its own.
 pub(crate) fn behind_agent(mut failure: Failure) -> Failure {
     let is_silent = matches!(failure.reason, Reason::Unreachable | Reason::NoAnswer);
-    // Released clients look for the prefix at the start.
-    if (is_silent || failure.reason.is_not_allowed()) && !failure.message.starts_with(BEHIND_AGENT)
-    {
-        failure.message =
-            Detail::BehindAgent.tag(format_args!("{BEHIND_AGENT}{}", failure.message));
+    let is_marked = Detail::BehindAgent.is_in(&failure.message);
+    if (is_silent || failure.reason.is_not_allowed()) && !is_marked {
+        let message = format!("the agent cannot use the cluster: {}", failure.message);
+        failure.message = Detail::BehindAgent.tag(message);
     }
     failure
 }

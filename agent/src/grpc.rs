@@ -231,7 +231,7 @@ impl v2::catalog_server::Catalog for Grpc {
         let (client, chosen) = (self.client(&request)?, self.server(&request)?);
         let v2::ProductsRequest { page, vendor_roots } = request.into_inner();
         let reply = match page {
-            Some(page) => client.product_page_under(page, &vendor_roots).await,
+            Some(page) => client.product_page(page, &vendor_roots).await,
             None => client.products().await.map(whole),
         };
         let mut reply = Response::new(reply.map_err(upstream).map_err(status)?);

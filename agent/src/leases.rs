@@ -131,16 +131,9 @@ impl Leases {
     }
 
     /// A holder's REST renewal. The cluster decides about a lease that the agent does not keep.
-    pub(crate) async fn renew(
-        &self,
-        owner: &Owner,
-        request: rest::Renew,
-        format: u32,
-        idle_ms: u64,
-        may_extend: bool,
-    ) -> Result<Held, Failure> {
-        let rest::Renew { id, nonce, hold_ended } = request;
-        let nonce = nonce.map(|nonce| (nonce, format));
+    pub(crate) async fn renew(&self, owner: &Owner, request: rest::Renew) -> Result<Held, Failure> {
+        let rest::Renew { id, nonce, hold_ended, proof_format, idle_ms, may_extend } = request;
+        let nonce = nonce.map(|nonce| (nonce, proof_format));
         if let Some(lease) = self.find(owner, id)? {
             lease.seat.upgrade().inspect(|seat| seat.repeat_idle_ms(idle_ms));
             self.table().lease(id.lease)?.idle_ms = idle_ms;

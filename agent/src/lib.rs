@@ -35,7 +35,6 @@ use crate::listen::Server;
 
 /// How long one call to the cluster is retried. It exceeds a node's 1.9 s to answer, and is
 /// below a client's 2.5 s, so that the client gets the reason for a failure.
-#[doc(hidden)]
 pub const PATIENCE: Duration = Duration::from_millis(2_200);
 
 /// What an agent serves. The fields are the flags of `trine agent`.
@@ -88,25 +87,12 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Resumes the stored leases and starts serving. The cluster need not be reachable.
+    /// Resumes the stored leases and starts serving. The cluster need not be reachable. `store` has
+    /// the client's node-locked licenses. Without a server, the connection's target has no hosts.
     ///
     /// # Errors
     /// An address or file cannot be used.
     pub async fn start(
-        config: Config,
-        cluster: Target,
-        wall: fn() -> SystemTime,
-    ) -> Result<Self, Failure> {
-        require_cluster(&cluster)?;
-        let connection =
-            Connection::configured(cluster, |options| options.usual_patience(PATIENCE)).await?;
-        Self::start_with(config, connection, None, wall).await
-    }
-
-    /// The same with the caller's client, which has the node-locked licenses in `store`. Without a
-    /// server, the connection's target has no hosts.
-    #[doc(hidden)]
-    pub async fn start_with(
         config: Config,
         Connection { client, target }: Connection,
         store: Option<Store>,
@@ -159,7 +145,6 @@ impl Agent {
 ///
 /// # Errors
 /// The state directory cannot be used.
-#[doc(hidden)]
 pub fn rest_routes(
     client: Client,
     config: &Config,

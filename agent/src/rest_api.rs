@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Extensions;
-use rest::{
-    Backend, Consume, Labels, Lease, LeaseRef, Problem, Release, Renew, Renewal, SeatOrder,
-};
+use rest::{Backend, Consume, Lease, LeaseRef, Problem, Release, Renew, Renewal, SeatOrder};
 use wire::v2;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
@@ -22,11 +20,7 @@ pub(crate) struct RestApi(pub(crate) Arc<Leases>);
 impl Backend for RestApi {
     const IS_AGENT: bool = true;
 
-    async fn acquire_seats(
-        &self,
-        context: &Extensions,
-        order: SeatOrder,
-    ) -> Result<Vec<(Lease, Labels)>, Problem> {
+    async fn acquire(&self, context: &Extensions, order: SeatOrder) -> Result<Vec<Lease>, Problem> {
         let (caller, mut request) = (Caller::of(context), order.request);
         let lifetime = match (order.pid, request.borrow_ms) {
             (None, 0) => Ok(Lifetime::IdleTimeout),
@@ -50,10 +44,7 @@ impl Backend for RestApi {
     }
 
     async fn renew(&self, context: &Extensions, request: Renew) -> Result<Renewal, Problem> {
-        let (owner, format) = (&Caller::of(context).owner, rest::ProofFormat::of(context));
-        let (idle_ms, may_extend) = (rest::Idle::millis(context), rest::MayExtend::is_in(context));
-        let renewal = self.0.renew(owner, request, format, idle_ms, may_extend);
-        let held = renewal.await.map_err(problem)?;
+        let held = self.0.renew(&Caller::of(context).owner, request).await.map_err(problem)?;
         Ok(Renewal {
             expires_in: Duration::from_millis(held.expires_in_ms),
             trial: Some(held.grant.trial),
@@ -78,7 +69,7 @@ impl Backend for RestApi {
             product: request.product,
             units: request.units,
             not_after_ms: 0,
-            project: rest::Project::of(context),
+            project: request.project,
             requester: Some(self.requester(caller, request.user, request.machine)),
             ..Default::default()
         });
@@ -116,9 +107,9 @@ impl RestApi {
     }
 }
 
-fn lease((held, request): (Held, Request)) -> (Lease, Labels) {
+fn lease((held, request): (Held, Request)) -> Lease {
     let request = request.settled_on(&held.grant);
-    let lease = Lease {
+    Lease {
         id: LeaseRef { lease: held.id, token: held.token },
         product: request.product,
         count: request.count,
@@ -126,14 +117,14 @@ fn lease((held, request): (Held, Request)) -> (Lease, Labels) {
         outage_tolerance: callers_tolerance(&held),
         feature_map: held.grant.feature_map,
         feature_text: held.grant.feature_text,
-
+        licensee: held.grant.licensee,
+        fields: held.grant.fields,
         ends_ms: held.grant.end_ms,
         trial: held.grant.trial,
         overdraft: held.grant.overdraft,
         emergency: held.grant.emergency,
         proof: held.proof,
-    };
-    (lease, (held.grant.licensee, held.grant.fields))
+    }
 }
 
 /// Without a proof the agent applies the tolerance, and the caller must not add it again.

@@ -13,6 +13,7 @@ use axum::middleware::{Next, from_fn, map_request};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use rest::{Problem, SharedBody};
+use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::leases::Leases;
 use crate::listen::Counters;
@@ -76,8 +77,12 @@ async fn read_whole_request(request: Request, next: Next) -> Response {
 
 async fn not_found(version: Version, uri: Uri) -> Response {
     if is_grpc(version, &uri) {
-        let status = tonic::Status::unimplemented(
+        // The reason is not `UNKNOWN_CALL`, because an upgrade would not help.
+        let outcome = [("outcome".to_owned(), "not-done".to_owned())];
+        let status = tonic::Status::with_error_details(
+            tonic::Code::Unimplemented,
             "the agent serves only application calls; send this one to the cluster",
+            ErrorDetails::with_error_info("INVALID", wire::ERROR_DOMAIN, outcome),
         );
         return status.into_http();
     }

@@ -449,6 +449,10 @@ impl Entry {
                 failure(Outcome::Unknown, Reason::NoAnswer, "the renewal is late")
             }))),
             Standing::Lost(Loss::Revoked(why)) => Err(why),
+            // Unlike the displayed form, the message has the tags that the caller's library reads.
+            Standing::Lost(Loss::Ended(why)) => {
+                Err(ended(&format!("{} ({})", why.message, why.reason)))
+            }
             Standing::Lost(loss) => Err(ended(&loss.to_string())),
         }
     }

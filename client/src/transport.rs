@@ -1,7 +1,6 @@
 //! Calls to one cluster or agent: its options, connections, TLS, sessions and retries.
 
 mod anonymous;
-mod compat;
 pub mod connect;
 pub(crate) mod connection;
 pub(crate) mod hosted;

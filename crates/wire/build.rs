@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     // Prost leaves these traits out of messages with a map or a list of messages.
-    // The released ones have them.
+    // The public API of `trine-client` has them.
     let hashed = [
         "Checkout",
         "Details",
@@ -61,15 +61,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in ["trine.v1.rs", "trine.v2.rs"] {
         share_unary_calls(&out.join(file))?;
     }
-    // Servers written for earlier releases lack these methods.
-    make_optional(&out.join("trine.v2.rs"), "allow_machines")?;
-    make_optional(&out.join("trine.v2.rs"), "consume_with_proof")?;
-    make_optional(&out.join("trine.v2.rs"), "get_admission")?;
-    make_optional(&out.join("trine.v2.rs"), "holders")?;
-    make_optional(&out.join("trine.v2.rs"), "list_crowded_addresses")?;
-    make_optional(&out.join("trine.v2.rs"), "status")?;
-    make_optional(&out.join("trine.peer.v2.rs"), "vouch")?;
-    make_optional(&out.join("trine.peer.v2.rs"), "vouch_mixed")
+    Ok(())
 }
 
 /// Sends the clients' unary calls through `erased::unary`.
@@ -79,14 +71,4 @@ fn share_unary_calls(file: &Path) -> Result<(), Box<dyn std::error::Error>> {
         return Err(format!("no unary call in {}", file.display()).into());
     }
     Ok(std::fs::write(file, code.replace(call, "crate::erased::unary(&mut self.inner, "))?)
-}
-
-/// Gives a method of a server trait a default body. Tonic's own option for that would also remove
-/// the traits' stream types.
-fn make_optional(file: &Path, method: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let mut code = std::fs::read_to_string(file)?;
-    let start = code.find(&format!("  async fn {method}(")).ok_or(format!("no method {method}"))?;
-    let end = start + code[start..].find(';').ok_or("the method has no end")?;
-    code.replace_range(end..=end, r#" { Err(tonic::Status::unimplemented("unknown call")) }"#);
-    Ok(std::fs::write(file, code)?)
 }

@@ -141,7 +141,7 @@ func (c *Client) Consume(ctx context.Context, product string, units int64, id st
 }
 
 // ConsumeWithProof is like [Client.Consume], and also says whether the charge was verified under a
-// pinned root. An older server or agent gives no proof. If one is required, it charges nothing.
+// pinned root. Feature levels below 6 give no proof. If one is required, it charges nothing.
 func (c *Client) ConsumeWithProof(ctx context.Context, product string, units int64, id string, required bool) (uint64, bool, error) {
 	if units < 0 {
 		return 0, false, invalid("units must not be negative")

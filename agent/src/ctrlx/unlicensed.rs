@@ -37,7 +37,7 @@ pub(super) struct Unlicensed {
     mode: Mutex<Option<Mode>>,
 }
 
-/// The mode as of its last save. Release 0.1.4 reads and writes only the first three fields.
+/// The mode as of its last save. A file from release 0.1.4 has only the first three fields.
 #[derive(Default, Serialize, Deserialize)]
 struct Mode {
     left_ms: u64,

@@ -120,7 +120,6 @@ def test_one_request_takes_64_proved_products(own_cluster):
     root = ("--vendor-root", cluster.vendor_root)
     cluster.run("run", *names, *root, "--", "true", env=agent.env())
     # Format 1 takes a threshold signature for each product, within one deadline for all.
-    # Its release, 0.1.1, had at most 8 products in a request.
     for count, proof_format in [(64, 2), (8, 1)]:
         also = [{"product": name} for name in names[1:count]]
         lease = agent.acquire(names[0], also=also, nonce="01" * 32, proof_format=proof_format)

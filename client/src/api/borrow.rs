@@ -332,7 +332,7 @@ fn leaves_nothing_to_release(error: &CallError) -> bool {
         // During an outage, such as a change of leader, the ledger refuses without looking at the
         // lease. Otherwise the lease is unknown, or belongs to another machine.
         CallError::Refused(failure) => !failure.reason.is_outage(),
-        _ => matches!(error.reason(), Reason::LevelTooLow | Reason::UnknownCall),
+        _ => error.reason() == Reason::LevelTooLow,
     }
 }
 
@@ -340,8 +340,8 @@ fn renewal(claim: &Claim) -> v1::RenewRequest {
     v1::RenewRequest { lease: claim.lease.to_vec(), token: claim.token, hold_ended: false }
 }
 
-/// Fails unless the claim covers the new period. A node or agent of release 0.1.1 treats an
-/// extension as a plain renewal.
+/// Fails unless the claim covers the new period. A node or agent that does not know extensions
+/// treats one as a plain renewal.
 fn require_extended(claim: &Claim, period: Duration) -> Result<(), CallError> {
     /// The date in a proof is read a little later than the deadline is set.
     const SLACK_MS: u64 = 60_000;
@@ -368,6 +368,6 @@ mod tests {
         assert!(deletes(Outcome::Refused, Reason::NoSuchLease));
         assert!(deletes(Outcome::Refused, Reason::ReleaseLocked));
         assert!(deletes(Outcome::Refused, Reason::LevelTooLow));
-        assert!(deletes(Outcome::NotDone, Reason::UnknownCall));
+        assert!(!deletes(Outcome::NotDone, Reason::UnknownCall));
     }
 }

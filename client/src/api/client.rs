@@ -291,7 +291,7 @@ impl Client {
     /// unreachable, a machine with node-locked licenses lists only those.
     ///
     /// # Errors
-    /// The server did not answer before the retry deadline. Release 0.1.0 answers `UNKNOWN_CALL`.
+    /// The server did not answer before the retry deadline.
     pub async fn products(&self) -> Result<Vec<crate::Product>, CallError> {
         self.products_named("").await
     }
@@ -310,15 +310,9 @@ impl Client {
         self.sources.products("", &[]).await
     }
 
-    /// Returns one page of the products, for the agent to pass on.
+    /// Returns one page of the products, for a caller that pins the roots with these digests.
     #[doc(hidden)]
-    pub async fn product_page(&self, page: v2::Page) -> Result<v2::ProductsReply, CallError> {
-        self.product_page_under(page, &[]).await
-    }
-
-    /// Like [`Client::product_page`], for a caller that pins the roots with these digests.
-    #[doc(hidden)]
-    pub async fn product_page_under(
+    pub async fn product_page(
         &self,
         page: v2::Page,
         roots: &[Vec<u8>],
@@ -334,8 +328,7 @@ impl Client {
     /// those of the oldest 1,000 leases in the cluster, oldest first.
     ///
     /// # Errors
-    /// [`Reason::PolicyDenied`] unless the site policy lets this caller see holders. Release 0.1.1
-    /// answers `UNKNOWN_CALL`.
+    /// [`Reason::PolicyDenied`] unless the site policy lets this caller see holders.
     pub async fn holders(&self, product: &str) -> Result<Vec<crate::Holder>, CallError> {
         Ok(self.holders_for(product, None).await?.holders)
     }

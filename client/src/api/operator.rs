@@ -65,7 +65,7 @@ impl Operator {
     }
 
     /// Returns an operator whose status and lists of terms, validity and roots cover only this
-    /// license id or product. A leader of release 0.1.1 still sends all licenses.
+    /// license id or product.
     #[doc(hidden)]
     #[must_use]
     pub fn only(&self, name: &str) -> Self {

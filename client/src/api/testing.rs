@@ -90,8 +90,6 @@ struct Shared {
     holds_open: AtomicBool,
     /// Whether the listeners support sessions.
     knows_sessions: AtomicBool,
-    /// Whether it serves `trine.v2`, which release 0.1.0 does not.
-    knows_v2: AtomicBool,
     /// The address of each listener, for leader hints.
     addresses: Mutex<Vec<Endpoint>>,
 }
@@ -141,7 +139,6 @@ impl FakeCluster {
             changed: Notify::new(),
             holds_open: AtomicBool::new(true),
             knows_sessions: AtomicBool::new(true),
-            knows_v2: AtomicBool::new(true),
             addresses: Mutex::default(),
         });
         let mut cluster = Self { shared, listeners: Vec::new(), accepting: Vec::new() };
@@ -210,12 +207,6 @@ impl FakeCluster {
     /// Sets whether calls may be multiplexed over a session stream. The default is `true`.
     pub fn know_sessions(&self, known: bool) {
         self.shared.knows_sessions.store(known, Ordering::Relaxed);
-    }
-
-    /// Sets whether new connections are served `trine.v2`. The default is `true`.
-    #[doc(hidden)]
-    pub fn know_v2(&self, known: bool) {
-        self.shared.knows_v2.store(known, Ordering::Relaxed);
     }
 
     /// Returns how many calls this listener has received, including failed ones, but not `Clock`.

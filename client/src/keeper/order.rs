@@ -253,7 +253,7 @@ impl Hedge {
 
 /// Returns the backoff before the next request. It has jitter, because a whole site may be asking.
 pub(super) fn pause(failures: u32, jitter: u64) -> Duration {
-    let longest = PAUSE_MAX.min(PAUSE * (1 << failures.min(3)));
+    let longest = common::backoff::exponential(PAUSE, PAUSE_MAX, failures);
     longest.mul_f64(0.5 + (jitter % 500) as f64 / 1e3)
 }
 

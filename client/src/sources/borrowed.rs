@@ -93,7 +93,8 @@ impl Source for Borrows {
                 true => self.offers(request).await,
                 false => Vec::new(),
             };
-            let result = covers_count(offers, item, "there is no borrowed seat");
+            let if_none = format!("there is no borrowed seat of {}", item.product);
+            let result = covers_count(offers, item, if_none);
             let place = (&*self.store.dir.to_string_lossy(), "TRINE_BORROW_DIR or its default");
             vec![answer("borrowed", place, result.map(Some))]
         })

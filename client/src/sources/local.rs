@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use common::detail::Detail;
 use license::local::Keys;
 use license::product::{FirmCode, LicenseId};
 use license::sort::sort_by_key;
@@ -313,7 +314,9 @@ impl Source for Licenses {
     ) -> Boxed<'a, Vec<SourceAnswer>> {
         Box::pin(async move {
             let offers = self.offers(request).await;
-            let result = covers_count(offers, &request.items[0], "there is no node-locked license");
+            let item = &request.items[0];
+            let if_none = format!("there is no node-locked license of {}", item.product);
+            let result = covers_count(offers, item, Detail::NodeLocked.tag(if_none));
             let dirs = Vec::from_iter(self.store.dirs.iter().map(|dir| dir.to_string_lossy()));
             let place = (&*dirs.join(", "), "TRINE_LOCAL_DIR or its default");
             vec![answer("node-locked", place, result.map(Some))]

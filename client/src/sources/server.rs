@@ -30,7 +30,7 @@ use crate::transport::connection::origin;
 use crate::transport::paging::{self, REPLY_BYTES_MAX};
 use crate::transport::rpc::RpcClient;
 use crate::types::deadline::RetryDeadline;
-use crate::types::error::{AcquireError, CallError, Reason};
+use crate::types::error::{AcquireError, CallError, Failure, Reason};
 use crate::types::hold::Hold;
 use crate::types::lease::Grant;
 use crate::types::lock;
@@ -113,7 +113,7 @@ impl Server {
             Err(error) if error.reason().is_outage() => {
                 Err(CallError::NotDone(error.failure().clone()))
             }
-            // The call itself will be refused too, unless the server is too old to list products.
+            // The call itself will be refused too, with the same reason.
             Err(_) => Ok(()),
         }
     }
@@ -124,7 +124,7 @@ impl Server {
         deadline: RetryDeadline,
     ) -> Result<Vec<Product>, CallError> {
         let mut products = paging::all(name, |it| page(&self.rpc, it, deadline)).await?.products;
-        // Release 0.1.1 sends all products.
+        // Never take another product's entry for this one's, whatever the server sends.
         products.retain(|product| name.is_empty() || product.name.eq_ignore_ascii_case(name));
         Ok(products)
     }
@@ -132,6 +132,11 @@ impl Server {
     async fn list(&self, name: &str, deadline: RetryDeadline) -> Result<Vec<Product>, CallError> {
         let mut products = self.list_of_any_vendor(name, deadline).await?;
         let roots = self.rpc.context.root_digests();
+        // A server that sends neither field does not know the roots of its products.
+        let has_unknown_root = |it: &Product| it.vendor_roots.is_empty() && it.freeze_ms.is_none();
+        if !roots.is_empty() && products.iter().any(has_unknown_root) {
+            return Err(Failure::too_old("the server does not list its products' vendors").into());
+        }
         products.retain(|product| is_pinned(&roots, &product.vendor_roots));
         Ok(products)
     }
@@ -273,8 +278,8 @@ impl Source for Server {
     }
 }
 
-/// Returns whether a product with `product_roots` belongs to a pinned vendor. Release 0.1.2 lists
-/// no roots, so an empty list is accepted.
+/// Returns whether a product with `product_roots` belongs to a pinned vendor. An empty list names
+/// no other vendor, so it is accepted; the proof then decides.
 pub(super) fn is_pinned(pinned: &[Vec<u8>], product_roots: &[Vec<u8>]) -> bool {
     pinned.is_empty()
         || product_roots.is_empty()

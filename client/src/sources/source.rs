@@ -366,7 +366,7 @@ pub(crate) fn answer(
 pub(crate) fn covers_count(
     offers: Vec<Result<Offer, Failure>>,
     item: &v2::Item,
-    otherwise: &str,
+    if_none: String,
 ) -> Result<v2::OfferedFeatures, Failure> {
     let whole = offers.iter().flatten().filter(|offer| offer.count >= item.count);
     if let Some(Offer { feature, .. }) = whole.max_by_key(|it| it.feature.map.count_ones()) {
@@ -380,8 +380,7 @@ pub(crate) fn covers_count(
         Err(cause) => cause,
     };
     let closest = offers.into_iter().map(cause).min_by_key(|it| failure_rank(it.reason));
-    let none = || format!("{otherwise} of {}", item.product);
-    Err(closest.unwrap_or_else(|| Failure::new(Outcome::Refused, Reason::UnknownProduct, none())))
+    Err(closest.unwrap_or_else(|| Failure::new(Outcome::Refused, Reason::UnknownProduct, if_none)))
 }
 
 pub(crate) fn unknown_product(product: &str) -> Failure {

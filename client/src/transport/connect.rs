@@ -180,7 +180,7 @@ impl Tls {
         self.is_in_handshake.store(true, Ordering::Relaxed);
         progress.inspect(|progress| progress.accepted());
         if let Some(proxy) = &proxy {
-            proxy.tunnel(&mut tcp, endpoint).await?;
+            tcp = proxy.tunnel(tcp, endpoint).await?;
         }
         let mut protocols = config.config().alpn_protocols.clone();
         if !protocols.is_empty() && progress.is_some_and(Progress::takes_any_node) {

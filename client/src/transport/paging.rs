@@ -4,7 +4,7 @@ use wire::v2::{self, Page};
 
 use crate::types::error::{CallError, Failure};
 
-/// The largest reply. A server of release 0.1.1 does not paginate.
+/// The largest reply. Some listings have no pages.
 pub(crate) const REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Ten times the number of pages that the largest cluster needs.
 const PAGES_MAX: usize = 1_000;

@@ -2,7 +2,7 @@
 //! which its reply repeats.
 //!
 //! This saves the per-call overhead of HTTP/2 and gRPC. The client falls back to unary calls if the
-//! server has no sessions, and to `trine.v1` if it has no `trine.v2`.
+//! server has no sessions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 use wire::v1;
-use wire::v2::{self, SessionReply, SessionRequest};
+use wire::v2::licensing_client::LicensingClient;
+use wire::v2::{SessionReply, SessionRequest};
 
-use super::compat;
 use super::connection::{Connection, origin};
 use crate::types::error::ConnectionError;
 use crate::types::protocol::{Answer, Call};
@@ -23,7 +23,7 @@ use crate::types::protocol::{Answer, Call};
 /// (256 by default) and buffers the rest. It closes the connection if it has buffered too much.
 const IN_FLIGHT_MAX: usize = 256;
 
-/// A longer call would make a node of release 0.1.1 end the session that other calls share.
+/// A longer call is unary, because a server that rejects its size would end the shared session.
 const CALL_BYTES_MAX: usize = 4_080;
 
 /// The session of one connection. A call opens the stream if it is not open.
@@ -45,19 +45,8 @@ struct State {
     /// The callers that wait for a reply, by request number.
     waiting: BTreeMap<u64, oneshot::Sender<Result<Answer, Status>>>,
     last_number: u64,
-    /// The newest protocol that the server may support.
-    version: Version,
-    /// The protocol in which the server has no sessions.
-    unsupported: Option<Version>,
-    /// The server signs proofs only for unary calls, as in release 0.1.1.
-    proofs_need_unary: bool,
-}
-
-#[derive(Default, Clone, Copy, PartialEq, Eq)]
-enum Version {
-    V1,
-    #[default]
-    V2,
+    /// The server has no sessions.
+    is_unsupported: bool,
 }
 
 impl Session {
@@ -72,36 +61,11 @@ impl Session {
         if let Some(answer) = self.send(connection, call) {
             match answer.await.unwrap_or_else(|_| Err(not_sent())) {
                 Err(status) if status.code() == Code::Unimplemented => {}
-                Err(status)
-                    if status.code() == Code::InvalidArgument && wire::seats::proofs(call) > 0 =>
-                {
-                    let answer = Box::pin(self.call_unary(connection, call)).await;
-                    self.state().proofs_need_unary |= answer.is_ok();
-                    return answer;
-                }
                 answer => return answer,
             }
         }
         // Boxed, so that calls in the session do not carry its state.
-        Box::pin(self.call_unary(connection, call)).await
-    }
-
-    /// Makes one unary call over `connection`, and falls back to `trine.v1` if necessary.
-    pub(crate) async fn call_unary(
-        &self,
-        connection: &Connection,
-        call: &Call,
-    ) -> Result<Answer, Status> {
-        let fits_v1 = wire::seats::fits_v1(call);
-        if !fits_v1 || self.state().version == Version::V2 {
-            match unary(connection, call.clone()).await {
-                Err(status) if fits_v1 && status.code() == Code::Unimplemented => {
-                    self.state().version = Version::V1;
-                }
-                answer => return answer,
-            }
-        }
-        compat::unary(connection, call.clone()).await
+        Box::pin(unary(connection, call.clone())).await
     }
 
     /// Queues a request, and returns the receiver of its reply. Returns `None` if the call must be
@@ -112,19 +76,16 @@ impl Session {
         call: &Call,
     ) -> Option<oneshot::Receiver<Result<Answer, Status>>> {
         let mut state = self.state();
-        let version = state.version;
-        let fits = match version {
-            Version::V1 => wire::seats::fits_v1(call),
-            Version::V2 => wire::seats::proofs(call) <= usize::from(!state.proofs_need_unary),
-        };
-        if !fits || call.encoded_len() > CALL_BYTES_MAX || state.unsupported == Some(version) {
+        // A server refuses a call for several proofs in a session.
+        let fits = wire::seats::proofs(call) <= 1 && call.encoded_len() <= CALL_BYTES_MAX;
+        if !fits || state.is_unsupported {
             return None;
         }
         state.last_number += 1;
         let number = state.last_number;
         let request = SessionRequest { number, call: Some(call.clone()) };
         let (deliver, answer) = oneshot::channel();
-        let requests = state.requests.get_or_insert_with(|| self.begin(connection, version));
+        let requests = state.requests.get_or_insert_with(|| self.begin(connection));
         // If the stream has just ended, `deliver` is dropped, and the call counts as not sent.
         if requests.send(request).is_ok() {
             state.waiting.insert(number, deliver);
@@ -133,11 +94,7 @@ impl Session {
     }
 
     /// Opens the stream. It ends when the connection is dropped and no call waits on it.
-    fn begin(
-        self: &Arc<Self>,
-        connection: &Connection,
-        version: Version,
-    ) -> mpsc::UnboundedSender<SessionRequest> {
+    fn begin(self: &Arc<Self>, connection: &Connection) -> mpsc::UnboundedSender<SessionRequest> {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let session = Arc::downgrade(self);
         let weak_session = session.clone();
@@ -146,7 +103,7 @@ impl Session {
             UnboundedReceiverStream::new(outgoing).filter(move |request: &SessionRequest| {
                 weak_session.upgrade().is_some_and(|session| session.still_waits(request.number))
             });
-        connection.spawn(run_stream(connection.without_session(), version, outgoing, session));
+        connection.spawn(run_stream(connection.without_session(), outgoing, session));
         requests
     }
 
@@ -169,11 +126,11 @@ impl Session {
     }
 
     /// Marks the stream as closed, and fails all waiting calls with `end_status`.
-    fn ended(&self, version: Version, end_status: &Status) {
+    fn ended(&self, end_status: &Status) {
         let waiting = {
             let mut state = self.state();
             state.requests = None;
-            state.unsupported = (end_status.code() == Code::Unimplemented).then_some(version);
+            state.is_unsupported = end_status.code() == Code::Unimplemented;
             std::mem::take(&mut state.waiting)
         };
         waiting.into_values().for_each(|caller| drop(caller.send(Err(end_status.clone()))));
@@ -187,14 +144,13 @@ impl Session {
 /// A guard that fails the waiting calls when the session's task ends, even in a runtime shutdown.
 struct EndGuard {
     session: Weak<Session>,
-    version: Version,
     end_status: Status,
 }
 
 impl Drop for EndGuard {
     fn drop(&mut self) {
         if let Some(session) = self.session.upgrade() {
-            session.ended(self.version, &self.end_status);
+            session.ended(&self.end_status);
         }
     }
 }
@@ -202,14 +158,14 @@ impl Drop for EndGuard {
 /// Opens the stream, and delivers its replies until it ends.
 async fn run_stream(
     connection: Connection,
-    version: Version,
     requests: impl Stream<Item = SessionRequest> + Send + 'static,
     session: Weak<Session>,
 ) {
     let end_status = Status::unknown("the client's runtime has shut down");
-    let mut guard = EndGuard { session, version, end_status };
+    let mut guard = EndGuard { session, end_status };
     // An opened stream does not count as a reply: the node may still hang on every call.
-    guard.end_status = match open(connection.uncounted(), version, requests).await {
+    let mut server = LicensingClient::with_origin(connection.uncounted(), origin());
+    guard.end_status = match server.session(requests).await.map(Response::into_inner) {
         Err(status) => status,
         Ok(mut answers) => loop {
             match answers.next().await {
@@ -228,20 +184,6 @@ async fn run_stream(
     };
 }
 
-type Replies = Box<dyn Stream<Item = Result<SessionReply, Status>> + Send + Unpin>;
-
-async fn open(
-    connection: Connection,
-    version: Version,
-    requests: impl Stream<Item = SessionRequest> + Send + 'static,
-) -> Result<Replies, Status> {
-    if version == Version::V2 {
-        let mut server = v2::licensing_client::LicensingClient::with_origin(connection, origin());
-        return Ok(Box::new(server.session(requests).await?.into_inner()));
-    }
-    Ok(Box::new(compat::session(connection, requests).await?))
-}
-
 fn not_sent() -> Status {
     Status::from_error(Box::new(ConnectionError::NotSent))
 }
@@ -257,9 +199,10 @@ fn from_wire(answer: Option<Answer>) -> Result<Answer, Status> {
     }
 }
 
+/// Makes one call outside a session. Some calls exist only in `trine.v1`.
 pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer, Status> {
     let old = || v1::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
-    let new = || v2::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
+    let new = || LicensingClient::with_origin(connection.clone(), origin());
     Ok(match call {
         Call::Clock(request) => Answer::Clock(old().clock(request).await?.into_inner()),
         Call::Acquire(request) => Answer::Acquire(new().acquire(request).await?.into_inner()),

@@ -254,7 +254,7 @@ impl Endpoints {
             if !backoff_is_over {
                 return;
             }
-            let backoff = BACKOFF_MIN.saturating_mul(1 << one.failures.min(8)).min(BACKOFF_MAX);
+            let backoff = common::backoff::exponential(BACKOFF_MIN, BACKOFF_MAX, one.failures);
             one.failures = one.failures.saturating_add(1);
             one.backoff_until = Some(now + backoff);
         }

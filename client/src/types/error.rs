@@ -16,6 +16,9 @@ pub(crate) use self::connection::{ConnectionError, certificate_rejected};
 pub use self::options::OptionsError;
 use super::lease::{InvalidRequest, LeaseId, LogPlace};
 
+/// The advice in every failure whose reason is [`Reason::UnknownCall`].
+const UPGRADE: &str = "if the server or agent is older than 0.1.5, upgrade it to 0.1.5 or later";
+
 /// The effect of a call that did not succeed, as far as the client knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
@@ -370,7 +373,8 @@ pub struct Failure {
     pub outcome: Outcome,
     /// The machine-readable reason. [`code`](Self::code) can be more specific.
     pub reason: Reason,
-    /// A human-readable message that says what failed and what to do next.
+    /// What failed and what to do next, as a server sends it. It may have tags for Trine's own use,
+    /// so show [`text`](Self::text), or the failure itself, to a person.
     pub message: String,
     /// The position in the replicated log at which the ledger refused the request, if known.
     pub at: Option<LogPlace>,
@@ -380,11 +384,16 @@ pub struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ({})", self.message, self.reason)
+        write!(f, "{} ({})", self.text(), self.reason)
     }
 }
 
 impl Failure {
+    /// Returns the message without Trine's internal tags.
+    pub fn text(&self) -> String {
+        common::detail::remove_tags(&self.message)
+    }
+
     /// Returns the specific error code, such as `LICENSE_SUSPENDED`, or else the reason's name.
     /// Codes are stable, and the same for every source of seats. The manual's error reference
     /// lists them all.
@@ -397,6 +406,10 @@ impl Failure {
     /// failure inherits its code if the reason is the same.
     pub(crate) fn new(outcome: Outcome, reason: Reason, message: impl Into<String>) -> Self {
         let mut message = message.into();
+        // An agent passes on a message that has the advice already.
+        if reason == Reason::UnknownCall && !message.contains(UPGRADE) {
+            message = format!("{message}; {UPGRADE}");
+        }
         // These messages quote the caller's input, which must not be mistaken for a code.
         if reason == Reason::Invalid {
             message = code::untag(&message);
@@ -445,10 +458,18 @@ impl Failure {
             Code::Unauthenticated => (Outcome::NotDone, Reason::NoIdentity),
             Code::PermissionDenied => (Outcome::NotDone, Reason::WrongRole),
             // The server rejected the call before reading it.
-            Code::Unimplemented => (Outcome::NotDone, Reason::Invalid),
+            Code::Unimplemented if status.message().is_empty() => {
+                return Self::too_old("the server does not know this call");
+            }
+            Code::Unimplemented => return Self::too_old(status.message()),
             _ => (Outcome::Unknown, Reason::ConnectionLost),
         };
         Self::new(outcome, reason, describe(status))
+    }
+
+    /// Reports that the server or agent lacks what a call needs, and advises an upgrade.
+    pub(crate) fn too_old(what: &str) -> Self {
+        Self::new(Outcome::NotDone, Reason::UnknownCall, what)
     }
 
     pub(crate) fn invalid(request: InvalidRequest) -> Self {
@@ -676,10 +697,30 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_call_advises_an_upgrade_once() {
+        let of_node =
+            status(Code::Unimplemented, "UNKNOWN_CALL", "trine", [("outcome", "not-done")]);
+        for status in [of_node, Status::unimplemented(""), Status::unimplemented("words")] {
+            let failure = Failure::from_status(&status);
+            assert_eq!((failure.outcome, failure.reason), (Outcome::NotDone, Reason::UnknownCall));
+            assert!(failure.message.ends_with("upgrade it to 0.1.5 or later"), "{failure}");
+            assert_eq!(Failure::too_old(&failure.message), failure);
+        }
+    }
+
+    #[test]
+    fn a_shown_error_has_its_code_and_no_internal_tag() {
+        let failure = refused(Reason::LicenseExpired, "no [LICENSE_SUSPENDED] [node-locked]");
+        let shown = "no [LICENSE_SUSPENDED] (LICENSE_EXPIRED)";
+        assert_eq!(CallError::Refused(failure.clone()).to_string(), shown);
+        assert_eq!(AcquireError::Refused(failure).to_string(), shown);
+    }
+
+    #[test]
     fn an_unrecognized_reason_is_parsed_as_other() {
         let new = status(Code::Unavailable, "NEWER", "trine", [("outcome", "not-done")]);
         let failure = Failure::from_status(&new);
         assert_eq!((failure.outcome, failure.reason), (Outcome::NotDone, Reason::Other));
-        assert_eq!(Reason::Other as u32, 92, "Other must keep its number from release 0.1.1");
+        assert_eq!(Reason::Other as u32, 92, "the number of a public variant must not change");
     }
 }

@@ -122,10 +122,6 @@ fn names_cause(failure: &Failure) -> bool {
         || Detail::BehindAgent.is_in(&failure.message)
 }
 
-/// The prefix of the message from an agent that is running but cannot use its server.
-#[doc(hidden)]
-pub const BEHIND_AGENT: &str = "the agent cannot use the cluster: ";
-
 /// Returns whether an ended lease was released or revoked.
 #[doc(hidden)]
 pub fn was_ended_on_purpose(why: &Failure) -> bool {
@@ -177,7 +173,7 @@ pub(crate) fn is_wrong_time(reason: Reason) -> bool {
 /// Returns the exponential backoff after `failures` failures. The upper bound starts at 25 ms and
 /// doubles up to 500 ms. The random number `jitter` selects a pause from half of it to all of it.
 pub fn pause(failures: u32, jitter: u64) -> Duration {
-    let span = PAUSE_MIN.saturating_mul(1 << failures.min(16)).min(PAUSE_MAX);
+    let span = common::backoff::exponential(PAUSE_MIN, PAUSE_MAX, failures);
     let half = span / 2;
     let spread = u64::try_from(half.as_micros()).unwrap_or(u64::MAX).max(1);
     half + Duration::from_micros(jitter % spread)
@@ -243,12 +239,11 @@ mod tests {
     }
 
     #[test]
-    fn an_agents_report_is_recognized_by_its_tag_or_by_the_released_prefix() {
-        for message in [Detail::BehindAgent.tag("any words"), format!("{BEHIND_AGENT}no answer")] {
-            let before = Failure::new(Outcome::NotDone, Reason::Unreachable, message);
-            let last = Failure::new(Outcome::Unknown, Reason::NoAnswer, "");
-            assert_eq!(most_informative(Some(before.clone()), last), before);
-        }
+    fn an_agents_report_is_recognized_by_its_tag() {
+        let message = Detail::BehindAgent.tag("any words");
+        let before = Failure::new(Outcome::NotDone, Reason::Unreachable, message);
+        let last = Failure::new(Outcome::Unknown, Reason::NoAnswer, "");
+        assert_eq!(most_informative(Some(before.clone()), last), before);
     }
 
     #[test]

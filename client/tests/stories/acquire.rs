@@ -101,12 +101,11 @@ async fn sixty_concurrent_requests_for_fifty_seats_get_fifty_grants() {
     assert_eq!(seats.len(), 50);
 }
 
-/// Also shows that the two runs of these scenarios use different protocols.
 #[tokio::test]
 async fn a_request_for_several_seats_is_never_reduced_to_one() {
     let cluster = cluster(1, 2).await;
     let error = client(&cluster).await.acquire(PRODUCT).count(2).send().await.unwrap_err();
     assert!(matches!(error, AcquireError::NotDone(_)), "{error}");
-    assert_eq!(error.to_string().contains("does not support"), super::KNOWS_V2, "{error}");
+    assert!(error.to_string().contains("does not support"), "{error}");
     assert_eq!(cluster.grants(), 0);
 }

@@ -268,9 +268,10 @@ async fn a_call_that_the_server_does_not_know_is_definitely_not_done() {
     let client = client(&cluster).await;
     let error = client.operator().status().await.unwrap_err();
     assert!(matches!(error, CallError::NotDone(_)), "{error}");
+    assert_eq!(error.code(), "UNKNOWN_CALL");
+    assert!(error.to_string().contains("upgrade it to 0.1.5 or later"), "{error}");
 }
 
-/// The server runs an earlier release, as in a cluster that is being upgraded.
 #[tokio::test]
 async fn a_server_without_sessions_gets_unary_calls() {
     let cluster = cluster(1, 1).await;

@@ -15,7 +15,6 @@ pub(crate) const PRODUCT: &str = "cad-pro";
 
 pub(crate) async fn cluster(listeners: usize, seats: usize) -> FakeCluster {
     let cluster = FakeCluster::start(listeners).await.expect("a loopback port is free");
-    cluster.know_v2(super::KNOWS_V2);
     cluster.sell(PRODUCT, seats);
     cluster
 }

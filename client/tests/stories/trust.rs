@@ -33,7 +33,6 @@ async fn cluster(authority: &Authority, client_auth: ClientAuth) -> FakeCluster 
     let shown = Shown::new(&credentials).unwrap();
     let config = pki::server_config(&trust, &shown, client_auth).unwrap();
     let cluster = FakeCluster::start_tls(1, config).await.unwrap();
-    cluster.know_v2(super::KNOWS_V2);
     cluster.sell("cad-pro", 1);
     cluster
 }

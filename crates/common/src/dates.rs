@@ -59,13 +59,11 @@ pub fn show_date(time: WallTime) -> String {
 
 /// The last valid second before an exclusive `end`, as `2027-12-31 23:59:59 UTC`. People are
 /// shown this, because `2028-01-01` reads as if that day were still valid.
-#[doc(hidden)]
 pub fn show_end(end: WallTime) -> String {
     show_date(WallTime(end.0.saturating_sub(1))).replace('T', " ").replace('Z', " UTC")
 }
 
 /// Reads a last valid day in UTC, or an exact time, and returns the exclusive end.
-#[doc(hidden)]
 pub fn parse_last_day(text: &str) -> Result<WallTime, String> {
     /// 9999-12-31T23:59:59Z
     const LATEST: WallTime = WallTime(253_402_300_799_000);
@@ -75,7 +73,6 @@ pub fn parse_last_day(text: &str) -> Result<WallTime, String> {
 }
 
 /// Parses a time zone such as `Europe/Berlin`, `UTC` or `+02:00`.
-#[doc(hidden)]
 pub fn time_zone(name: &str) -> Result<TimeZone, String> {
     if name.eq_ignore_ascii_case("utc") {
         return Ok(TimeZone::UTC);
@@ -115,7 +112,6 @@ pub fn show_millis(millis: u64) -> String {
 }
 
 /// Like [`show_millis`].
-#[doc(hidden)]
 pub fn show_duration(duration: Duration) -> String {
     show_millis(duration.as_millis().try_into().unwrap_or(u64::MAX))
 }

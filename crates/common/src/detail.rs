@@ -1,8 +1,9 @@
 //! Details: facts about an error that Trine's own code acts on, and that its code does not give.
 //!
-//! The released error types cannot gain a field, so a detail travels as a tag in the message, as in
-//! `the lease has ended [on-purpose]`. Unlike a [`Code`](crate::code::Code), it does not change
-//! the `code()` on which programs match.
+//! On the wire and in `trine_client::Failure::message`, a detail is a tag in the message, as in
+//! `the lease has ended [on-purpose]`. Whatever shows a message to a person [removes](remove_tags)
+//! these tags. Unlike a [`Code`](crate::code::Code), a detail does not change the `code()` on which
+//! programs match.
 
 use std::fmt::Display;
 
@@ -34,6 +35,24 @@ pub enum Detail {
 }
 
 impl Detail {
+    const ALL: [Self; 10] = [
+        Self::BehindAgent,
+        Self::CertificateDate,
+        Self::DnsTimeout,
+        Self::NodeLocked,
+        Self::NoPeerAddress,
+        Self::OnPurpose,
+        Self::OtherRoot,
+        Self::SerialNotNewer,
+        Self::SlowDisks,
+        Self::Underpaid,
+    ];
+
+    /// Returns the details that `message` has.
+    pub(crate) fn all_in(message: &str) -> Vec<Self> {
+        Self::ALL.into_iter().filter(|detail| detail.is_in(message)).collect()
+    }
+
     /// Returns `message` with this detail's tag appended.
     pub fn tag(self, message: impl Display) -> String {
         format!("{message} {}", self.as_tag())
@@ -47,7 +66,6 @@ impl Detail {
     /// Returns whether `message` has this detail.
     pub fn is_in(self, message: &str) -> bool {
         message.contains(self.as_tag())
-            || self.released_phrases().iter().any(|phrase| message.contains(phrase))
     }
 
     fn as_tag(self) -> &'static str {
@@ -64,33 +82,19 @@ impl Detail {
             Self::Underpaid => "[underpaid]",
         }
     }
+}
 
-    /// Servers and agents up to release 0.1.4 send only these phrases. Clients of those releases
-    /// look for them, so messages must keep them.
-    fn released_phrases(self) -> &'static [&'static str] {
-        match self {
-            Self::BehindAgent => &["the agent cannot use the cluster: "],
-            Self::CertificateDate => &["this machine's clock"],
-            Self::DnsTimeout => &["the name server"],
-            Self::NodeLocked => &[
-                "the node-locked license",
-                "no node-locked license",
-                "activate a node-locked license",
-                "charged to a node-locked license",
-            ],
-            Self::NoPeerAddress => &["--at HOST:PORT"],
-            Self::OnPurpose => &["ended (Released)", "ended (Revoked)", "it was released"],
-            Self::OtherRoot => &["pinned root"],
-            Self::SerialNotNewer => &["is not newer than the installed serial"],
-            Self::SlowDisks | Self::Underpaid => &[],
-        }
-    }
+/// Returns `message` without the tags of details. Codes stay.
+pub fn remove_tags(message: &str) -> String {
+    let remove = |text: String, detail: Detail| text.replace(&format!(" {}", detail.as_tag()), "");
+    Detail::all_in(message).into_iter().fold(message.to_owned(), remove)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::code::Code;
+    use crate::failure::Failure;
 
     #[test]
     fn a_tag_decides_whatever_the_wording() {
@@ -101,17 +105,18 @@ mod tests {
     }
 
     #[test]
-    fn the_message_of_a_released_peer_is_understood() {
-        let ended = |how| format!("the lease ended ({how}) and cannot be renewed; take a new seat");
-        assert!(Detail::OnPurpose.is_in(&ended("Revoked")));
-        assert!(!Detail::OnPurpose.is_in(&ended("Expired")));
-        assert!(Detail::BehindAgent.is_in("the agent cannot use the cluster: no answer in time"));
+    fn a_shown_message_keeps_its_code_and_loses_its_tags() {
+        let quoted = Detail::NodeLocked.tag(Code::LicenseSuspended.tag("it is suspended"));
+        let message = Detail::BehindAgent.tag(format_args!("[::1]: no seat ({quoted})"));
+        assert_eq!(remove_tags(&message), "[::1]: no seat (it is suspended [LICENSE_SUSPENDED])");
     }
 
     #[test]
-    fn a_rule_about_issuing_is_not_about_this_machine() {
-        assert!(Detail::NodeLocked.is_in("the node-locked license of cad has expired"));
-        assert!(!Detail::NodeLocked.is_in("a node-locked license cannot have prices"));
+    fn a_failure_keeps_the_details_that_it_does_not_show() {
+        let failure = Failure::refused("UNKNOWN_PRODUCT", Detail::OtherRoot.tag("no license"));
+        assert!(failure.has(Detail::OtherRoot) && !failure.has(Detail::NodeLocked));
+        assert_eq!(failure.to_string(), "no license");
+        assert!(!failure.to_json().contains("other-root"));
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::{fmt, io};
 use serde::Serialize;
 
 use crate::code::Code;
+use crate::detail::{self, Detail};
 use crate::exit::Exit;
 
 /// A command's bad end. Printed once to stderr.
@@ -13,13 +14,22 @@ use crate::exit::Exit;
 pub struct Failure {
     exit: Exit,
     reason: String,
+    /// Without the tags of details.
     message: String,
+    details: Box<[Detail]>,
     next: Option<String>,
 }
 
 impl Failure {
     fn new(exit: Exit, reason: &str, message: impl fmt::Display) -> Self {
-        Self { exit, reason: reason.to_owned(), message: message.to_string(), next: None }
+        let tagged = message.to_string();
+        Self {
+            exit,
+            reason: reason.to_owned(),
+            message: detail::remove_tags(&tagged),
+            details: Detail::all_in(&tagged).into(),
+            next: None,
+        }
     }
 
     /// The command line or a file it names is wrong.
@@ -79,7 +89,6 @@ impl Failure {
     }
 
     /// A feature that this system lacks.
-    #[doc(hidden)]
     pub fn needs_linux(what: &str) -> Self {
         Self::usage(format!("{what} runs only on Linux"))
             .next("docs/reference/platforms.md lists what runs here")
@@ -89,6 +98,11 @@ impl Failure {
     pub fn next(mut self, next: impl fmt::Display) -> Self {
         self.next = Some(next.to_string());
         self
+    }
+
+    /// Replaces the details with those that are tagged in `message`.
+    pub fn with_details_of(self, message: &str) -> Self {
+        Self { details: Detail::all_in(message).into(), ..self }
     }
 
     /// Replaces the exit code.
@@ -135,8 +149,12 @@ impl Failure {
         &self.message
     }
 
+    /// Whether it has this detail.
+    pub fn has(&self, detail: Detail) -> bool {
+        self.details.contains(&detail)
+    }
+
     /// Whether it says what to do next.
-    #[doc(hidden)]
     pub fn has_next(&self) -> bool {
         self.next.is_some()
     }

@@ -93,7 +93,6 @@ pub fn read_raw(what: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Fail
 }
 
 /// The directory that holds `path`, which is `.` for a bare name.
-#[doc(hidden)]
 pub fn parent(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

@@ -2,10 +2,9 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
+pub mod backoff;
 pub mod code;
 pub mod dates;
-#[doc(hidden)]
 pub mod detail;
 pub mod exit;
 pub mod failure;

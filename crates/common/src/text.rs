@@ -9,14 +9,12 @@ pub fn parse_product(text: &str) -> Result<ProductName, InvalidName> {
 }
 
 /// A product argument, spelled as the cluster lists it.
-#[doc(hidden)]
 pub fn product_name(text: &str) -> Result<String, InvalidName> {
     parse_product(text).map(|name| name.to_string())
 }
 
 /// A name without the invisible characters that pasting adds. A joiner stays within scripts such as
 /// Persian, where it is part of the spelling.
-#[doc(hidden)]
 pub fn without_invisible(name: &str) -> std::borrow::Cow<'_, str> {
     if name.is_ascii() {
         return name.into();

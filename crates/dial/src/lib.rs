@@ -5,7 +5,6 @@
 //! nothing: whoever waits for it alone uses up all the time there is.
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod probe;
 mod resolver;
 
@@ -76,7 +75,6 @@ pub async fn connect_from(source: Option<IpAddr>, to: SocketAddr) -> io::Result<
 }
 
 /// Where a listener, which may be on all addresses, is reached from its own host.
-#[doc(hidden)]
 pub fn from_own_host(mut listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         listener.set_ip(match listener.ip() {

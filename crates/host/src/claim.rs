@@ -17,7 +17,6 @@ const CONTAINER_FILES: [&str; 3] =
 
 /// Reads the traits once in a process. It does not use the TPM, which is slow and not open to
 /// every user.
-#[doc(hidden)]
 pub fn claim() -> &'static MachineClaim {
     static CLAIM: OnceLock<MachineClaim> = OnceLock::new();
     CLAIM.get_or_init(|| {
@@ -27,7 +26,6 @@ pub fn claim() -> &'static MachineClaim {
 }
 
 /// The claim whose hashes all stay the same when the kernel prints a longer processor id.
-#[doc(hidden)]
 pub fn lasting_claim() -> MachineClaim {
     claim_with(Processor::here().lasting_traits(), Vec::new())
 }

@@ -98,7 +98,6 @@ impl Fingerprint {
     }
 
     /// The fingerprint of a machine with these traits.
-    #[doc(hidden)]
     pub fn of_traits(shown: Vec<Trait>) -> Self {
         Self::of(shown, false)
     }
@@ -194,7 +193,6 @@ impl Fingerprint {
     ///
     /// # Errors
     /// As [`Self::open`].
-    #[doc(hidden)]
     pub fn rebind(&self, file: &[u8], binding: Tolerance) -> Result<Option<Vec<u8>>, HostError> {
         let sealed =
             SealedContainer::decode(file).map_err(|error| HostError::Damaged(error.to_string()))?;

@@ -15,18 +15,15 @@ mod system;
 pub mod tpm;
 mod value;
 
-#[doc(hidden)]
 pub use claim::{claim, lasting_claim};
 pub use fingerprint::{Fingerprint, HostError, Opened};
 pub use system::drives;
 
 /// Whether a server uses a TPM without being told to. On Windows, an administrator restores the
 /// containers, and may send TPM commands that the service may not.
-#[doc(hidden)]
 pub const BINDS_SERVERS_TO_TPM: bool = !cfg!(windows);
 
 /// The traits of a server on this machine, with a key file of these contents.
-#[doc(hidden)]
 pub fn server_traits(key_file: Option<&[u8]>) -> license::traits::Traits {
     if cfg!(target_os = "linux") {
         return sysfs::gather("/".as_ref(), key_file);

@@ -25,6 +25,7 @@ impl Marker {
         Some(Self { name, _socket: UnixListener::bind_addr(&address).ok()? })
     }
 
+    /// Only Linux has markers.
     #[cfg(not(target_os = "linux"))]
     pub fn new(_name: String) -> Option<Self> {
         None
@@ -35,6 +36,7 @@ impl Marker {
         Self::new(format!("{}-{}", std::process::id(), crate::since_boot()?.as_nanos()))
     }
 
+    /// The name by which others watch it.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -56,6 +58,7 @@ pub async fn watch(name: &str) -> io::Result<impl Future<Output = ()> + use<>> {
     })
 }
 
+/// Only Linux has markers.
 #[cfg(all(feature = "programs", not(target_os = "linux")))]
 pub async fn watch(_name: &str) -> io::Result<std::future::Pending<()>> {
     Err(io::ErrorKind::Unsupported.into())

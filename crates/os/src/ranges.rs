@@ -12,6 +12,7 @@ pub fn lock(dir: &File, range: Range<u64>) -> io::Result<()> {
     control(dir, Action::Lock, range).map(drop)
 }
 
+/// Releases the locks that `dir` holds in `range`.
 pub fn unlock(dir: &File, range: Range<u64>) -> io::Result<()> {
     control(dir, Action::Unlock, range).map(drop)
 }

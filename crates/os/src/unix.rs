@@ -14,6 +14,7 @@ use std::time::Duration;
 use nix::sys::signal::{SIGBUS, SIGFPE, SIGILL, SIGSEGV, SigSet, SigmaskHow};
 use nix::time::{ClockId, clock_gettime};
 
+/// Whether this is a build for Linux.
 pub const IS_LINUX: bool = cfg!(target_os = "linux");
 
 /// Lets a socket bind while connections of its last run remain.
@@ -37,6 +38,7 @@ pub fn since_boot() -> Option<Duration> {
     clock_gettime(CLOCK).ok().map(Duration::from)
 }
 
+/// This machine's host name.
 pub fn host_name() -> Option<String> {
     Some(nix::unistd::gethostname().ok()?.to_string_lossy().into_owned())
 }

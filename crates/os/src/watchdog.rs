@@ -4,9 +4,10 @@
 //! the network and the load, because a restart would not fix those.
 //!
 //! Each message also sets the timeout, to the value of `WATCHDOG_USEC`. The units set that variable
-//! instead of `WatchdogSec=`, which would kill an older release after a rollback.
+//! instead of `WatchdogSec=`, so the watchdog starts with the first message.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ static LOOPS: Mutex<Vec<Weak<AtomicBool>>> = Mutex::new(Vec::new());
 pub struct Loop(Arc<AtomicBool>);
 
 impl Loop {
+    /// Starts watching a loop.
     pub fn register() -> Self {
         let has_turned = Arc::new(AtomicBool::new(true));
         let mut loops = loops();
@@ -30,6 +32,7 @@ impl Loop {
         Self(has_turned)
     }
 
+    /// Records that the loop made progress.
     pub fn turned(&self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -38,16 +41,11 @@ impl Loop {
 /// Sends the messages, if systemd expects them from this process. Spawn it as a task of its own,
 /// so that a slow startup does not hold it up.
 pub async fn run() {
-    let variable = |name| std::env::var(name).ok();
-    let is_ours = variable("WATCHDOG_PID").is_none_or(|pid| pid == std::process::id().to_string());
-    let timeout = variable("WATCHDOG_USEC").and_then(|text| text.parse::<u64>().ok());
-    let asked = timeout.zip(variable("NOTIFY_SOCKET")).filter(|_| is_ours);
-    let Some((timeout, socket)) = asked else { return };
-    let message = format!("WATCHDOG_USEC={timeout}\nWATCHDOG=1");
+    let Some(sender) = spawn_sender() else { return };
     loop {
         if all_have_turned() {
             // The next message makes up for a lost one.
-            drop(notify(&socket, &message));
+            let _ = sender.try_send(());
         }
         tokio::time::sleep(INTERVAL).await;
     }
@@ -67,21 +65,24 @@ fn loops() -> MutexGuard<'static, Vec<Weak<AtomicBool>>> {
     LOOPS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Starts a thread that sends one message for each item of the channel. Sending blocks while
+/// systemd's queue is full, which must hold up neither the runtime nor its shutdown.
 #[cfg(target_os = "linux")]
-fn notify(socket: &str, message: &str) -> std::io::Result<()> {
-    use std::os::linux::net::SocketAddrExt as _;
-    use std::os::unix::net::{SocketAddr, UnixDatagram};
+fn spawn_sender() -> Option<SyncSender<()>> {
+    use sd_notify::NotifyState::{Watchdog, WatchdogUsec};
 
-    let address = match socket.strip_prefix('@') {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(socket)?,
+    let timeout = sd_notify::watchdog_enabled()?.as_micros().try_into().unwrap_or(u32::MAX);
+    let (sender, due) = std::sync::mpsc::sync_channel(1);
+    let send_all = move || {
+        for () in due {
+            drop(sd_notify::notify(&[WatchdogUsec(timeout), Watchdog]));
+        }
     };
-    let sender = UnixDatagram::unbound()?;
-    sender.set_nonblocking(true)?;
-    sender.send_to_addr(message.as_bytes(), &address).map(drop)
+    std::thread::Builder::new().name("watchdog".to_owned()).spawn(send_all).ok()?;
+    Some(sender)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn notify(_socket: &str, _message: &str) -> std::io::Result<()> {
-    Err(std::io::ErrorKind::Unsupported.into())
+fn spawn_sender() -> Option<SyncSender<()>> {
+    None
 }

@@ -5,14 +5,12 @@
 
 mod acl;
 #[cfg(feature = "programs")]
-#[doc(hidden)]
 pub mod console;
 pub mod dirs;
 pub mod fs;
 #[cfg(feature = "programs")]
 pub mod job;
 #[cfg(feature = "programs")]
-#[doc(hidden)]
 pub mod notice;
 #[cfg(feature = "programs")]
 pub mod process;

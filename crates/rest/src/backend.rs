@@ -6,14 +6,10 @@ use std::time::Duration;
 use axum::http::Extensions;
 use wire::seats::SeatRequest;
 
-use crate::{Acquire, IdempotencyKey, LeaseRef, Problem};
+use crate::{IdempotencyKey, LeaseRef, Problem};
 
 /// The release key of a caller that needs a lock and brings none. It is not a secret.
 pub const DEFAULT_RELEASE_KEY: [u8; 32] = [0; 32];
-
-/// The licensee and the custom fields of a lease's license.
-#[doc(hidden)]
-pub type Labels = (String, BTreeMap<String, String>);
 
 /// The operations behind the routes. `context` is the request's extensions.
 ///
@@ -23,34 +19,16 @@ pub trait Backend: Send + Sync + 'static {
     const IS_AGENT: bool = false;
 
     /// Whether a maintenance window is open, so that a new holder should renew soon.
-    #[doc(hidden)]
     fn extends_leases(&self) -> bool {
         false
     }
 
     /// Grants one lease for each item, in order, or none.
-    #[doc(hidden)]
-    fn acquire_seats(
+    fn acquire(
         &self,
         context: &Extensions,
         order: SeatOrder,
-    ) -> impl Future<Output = Result<Vec<(Lease, Labels)>, Problem>> + Send {
-        let leases = self.acquire(context, order.into());
-        async { Ok(leases.await?.into_iter().map(|it| (it, Labels::default())).collect()) }
-    }
-
-    /// The same with only the fields of release 0.1.1. Implement one of the two.
-    fn acquire(
-        &self,
-        _context: &Extensions,
-        _request: Acquire,
-    ) -> impl Future<Output = Result<Vec<Lease>, Problem>> + Send {
-        std::future::ready(Err(Problem::new(
-            "UNKNOWN_CALL",
-            "not-done",
-            "this server grants no seats",
-        )))
-    }
+    ) -> impl Future<Output = Result<Vec<Lease>, Problem>> + Send;
 
     /// Extends a lease by its TTL.
     fn renew(
@@ -80,19 +58,14 @@ pub trait Backend: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<wire::v2::Product>, Problem>> + Send;
 
     /// Lists who holds a product's seats.
-    #[doc(hidden)]
     fn holders(
         &self,
-        _context: &Extensions,
-        _request: wire::v2::HoldersRequest,
-    ) -> impl Future<Output = Result<wire::v2::HoldersReply, Problem>> + Send {
-        let problem = Problem::new("UNKNOWN_CALL", "not-done", "this server lists no holders");
-        std::future::ready(Err(problem))
-    }
+        context: &Extensions,
+        request: wire::v2::HoldersRequest,
+    ) -> impl Future<Output = Result<wire::v2::HoldersReply, Problem>> + Send;
 }
 
 /// A request for seats.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SeatOrder {
@@ -115,42 +88,12 @@ pub struct Renew {
     pub nonce: Option<[u8; 32]>,
     /// The caller stopped using the seat because it could not renew in time.
     pub hold_ended: bool,
-}
-
-/// The newest format of proof that the caller of a [`Renew`] reads, in that call's context.
-#[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
-pub struct ProofFormat(pub(crate) u32);
-
-impl ProofFormat {
-    /// 0 if the caller named none.
-    pub fn of(context: &Extensions) -> u32 {
-        context.get::<Self>().map_or(0, |format| format.0)
-    }
-}
-
-/// The idle time that the caller of a [`Renew`] reports, in that call's context.
-#[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
-pub struct Idle(pub(crate) u64);
-
-impl Idle {
-    /// 0 if the caller is active or reports nothing.
-    pub fn millis(context: &Extensions) -> u64 {
-        context.get::<Self>().map_or(0, |idle| idle.0)
-    }
-}
-
-/// In the context of a [`Renew`] whose caller accepts a lease beyond its TTL.
-#[derive(Debug, Clone, Copy)]
-#[doc(hidden)]
-pub struct MayExtend(pub(crate) ());
-
-impl MayExtend {
-    /// Whether the context has it.
-    pub fn is_in(context: &Extensions) -> bool {
-        context.get::<Self>().is_some()
-    }
+    /// The newest format of proof that the caller reads; 0 if it named none.
+    pub proof_format: u32,
+    /// The idle time that the caller reports; 0 if it is active or reports nothing.
+    pub idle_ms: u64,
+    /// The caller accepts a lease beyond its TTL.
+    pub may_extend: bool,
 }
 
 /// A request to release a lease.
@@ -175,18 +118,8 @@ pub struct Consume {
     pub user: Option<String>,
     /// The claimed machine.
     pub machine: Option<String>,
-}
-
-/// The project of a [`Consume`]. It is in the call's context, because that struct cannot grow.
-#[doc(hidden)]
-#[derive(Debug, Clone)]
-pub struct Project(pub(crate) String);
-
-impl Project {
-    /// Empty if the request names none.
-    pub fn of(context: &Extensions) -> String {
-        context.get::<Self>().map(|it| it.0.clone()).unwrap_or_default()
-    }
+    /// What the use is charged to, unless empty.
+    pub project: String,
 }
 
 /// A live lease.
@@ -204,6 +137,10 @@ pub struct Lease {
     pub feature_map: u32,
     /// The license's feature text.
     pub feature_text: String,
+    /// Whom the license is issued to.
+    pub licensee: String,
+    /// The license's custom fields.
+    pub fields: BTreeMap<String, String>,
     /// When the license ends, in milliseconds since 1970.
     pub ends_ms: Option<i64>,
     /// The license is a trial.

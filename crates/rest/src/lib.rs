@@ -7,9 +7,7 @@ mod backend;
 mod body;
 mod extract;
 mod id;
-#[doc(hidden)]
 pub mod idle;
-mod legacy;
 mod openapi;
 mod outcome;
 mod problem;
@@ -19,14 +17,11 @@ mod request;
 mod routes;
 
 pub use backend::{
-    Backend, Consume, DEFAULT_RELEASE_KEY, Idle, Labels, Lease, MayExtend, Project, ProofFormat,
-    Release, Renew, Renewal, SeatOrder,
+    Backend, Consume, DEFAULT_RELEASE_KEY, Lease, Release, Renew, Renewal, SeatOrder,
 };
-#[doc(hidden)]
 pub use body::SharedBody;
 pub use extract::{check_same_site, read_json};
 pub use id::{IdempotencyKey, LeaseRef};
-pub use legacy::{Acquire, Item};
 pub use problem::Problem;
 pub use reply::{Features, Holder, Holders, Product, Products, SeatLoss, Seconds};
 pub use routes::{OPENAPI_PATH, router};

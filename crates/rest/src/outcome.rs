@@ -37,7 +37,6 @@ const FINAL: &[&str] = &[
 
 impl Problem {
     /// Corrects the outcome of a failed acquire. The status stays the same.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_acquire(self) -> Self {
         match self.reason() {
@@ -55,7 +54,6 @@ impl Problem {
     }
 
     /// Whether the outcome is `refused`.
-    #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.outcome() == "refused"
     }

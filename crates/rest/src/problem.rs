@@ -35,9 +35,11 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// A problem with the status that belongs to its reason.
+    /// A problem with the status that belongs to its reason, and without internal tags.
     pub fn new(reason: &str, outcome: &str, detail: impl Into<String>) -> Self {
-        let (status, detail) = (status_of(reason, outcome), detail.into().into());
+        let status = status_of(reason, outcome);
+        let detail: String = detail.into();
+        let detail = common::detail::remove_tags(&detail).into();
         let (reason, outcome) = (reason.into(), outcome.into());
         Self { kind: "about:blank", title: "", status: 0, detail, reason, outcome, field: None }
             .with_status(status)

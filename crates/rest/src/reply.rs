@@ -91,8 +91,8 @@ impl Lease {
     }
 }
 
-impl From<(backend::Lease, backend::Labels)> for Lease {
-    fn from((lease, (licensee, fields)): (backend::Lease, backend::Labels)) -> Self {
+impl From<backend::Lease> for Lease {
+    fn from(lease: backend::Lease) -> Self {
         Self {
             id: lease.id.to_string(),
             product: lease.product,
@@ -101,8 +101,8 @@ impl From<(backend::Lease, backend::Labels)> for Lease {
             renew_in: renew_in(lease.expires_in),
             expires_in: Seconds(lease.expires_in),
             features: Features { map: lease.feature_map, text: lease.feature_text },
-            licensee,
-            fields,
+            licensee: lease.licensee,
+            fields: lease.fields,
             end_date: lease.ends_ms.map(date),
             trial: lease.trial,
             overdraft: lease.overdraft,
@@ -270,7 +270,6 @@ impl From<Vec<v2::Product>> for Products {
 }
 
 /// Who holds a product's seats.
-#[doc(hidden)]
 #[derive(Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Holders {
@@ -281,7 +280,6 @@ pub struct Holders {
 }
 
 /// One lease. Names that are unknown are empty.
-#[doc(hidden)]
 #[derive(Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Holder {

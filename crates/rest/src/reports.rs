@@ -32,10 +32,8 @@ pub trait Reporting: Send + Sync + 'static {
     /// Seat hours by project, machine and the like.
     fn seat_usage(
         &self,
-        _request: SeatUsageRequest,
-    ) -> impl Future<Output = Result<SeatUsageReply, Problem>> + Send {
-        async { Err(Problem::new("UNKNOWN_CALL", "not-done", "this server reports no seat usage")) }
-    }
+        request: SeatUsageRequest,
+    ) -> impl Future<Output = Result<SeatUsageReply, Problem>> + Send;
 }
 
 /// The routes. The server must admit only operators.

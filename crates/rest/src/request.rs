@@ -15,10 +15,7 @@ use utoipa::ToSchema;
 use wire::seats::{Item, SeatRequest};
 use wire::v2;
 
-use crate::{
-    Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, Idle, LeaseRef, Problem, ProofFormat, Renew,
-    SeatOrder,
-};
+use crate::{Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, LeaseRef, Problem, Renew, SeatOrder};
 
 const DAY: u64 = 86_400;
 const ALSO_MAX: usize = 63;
@@ -272,12 +269,18 @@ impl ItemRequest {
 }
 
 impl RenewRequest {
-    pub(crate) fn validate(self, id: LeaseRef) -> Result<(Renew, ProofFormat, Idle), Problem> {
+    pub(crate) fn validate(self, id: LeaseRef) -> Result<Renew, Problem> {
         let nonce = bytes("nonce", self.nonce.as_deref())?;
-        let format = within("proof_format", self.proof_format, 1..=255)?.unwrap_or(0);
-        let renew = Renew { id, nonce, hold_ended: self.hold_ended.unwrap_or(false) };
+        let proof_format = within("proof_format", self.proof_format, 1..=255)?.unwrap_or(0);
         let idle = within("idle", self.idle, 0..=2_147_483_647)?.unwrap_or(0);
-        Ok((renew, ProofFormat(format), Idle(u64::from(idle) * 1_000)))
+        Ok(Renew {
+            id,
+            nonce,
+            hold_ended: self.hold_ended.unwrap_or(false),
+            proof_format,
+            idle_ms: u64::from(idle) * 1_000,
+            may_extend: self.may_extend.unwrap_or(false),
+        })
     }
 }
 
@@ -293,10 +296,6 @@ impl HoldersQuery {
 }
 
 impl ConsumeRequest {
-    pub(crate) fn project(&self) -> Result<crate::Project, Problem> {
-        Ok(crate::Project(label("project", self.project.clone())?.unwrap_or_default()))
-    }
-
     pub(crate) fn validate(
         self,
         name: &str,
@@ -309,6 +308,7 @@ impl ConsumeRequest {
             units: self.units,
             user: label("user", self.user)?,
             machine: label("machine", self.machine)?,
+            project: label("project", self.project)?.unwrap_or_default(),
         })
     }
 }

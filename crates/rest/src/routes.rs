@@ -64,7 +64,7 @@ async fn acquire<B: Backend>(
     if request.pid.is_some() && !B::IS_AGENT {
         return Err(Problem::invalid("pid", "only `trine agent` can tie a seat to a process"));
     }
-    let leases = backend.acquire_seats(&head.extensions, request).await;
+    let leases = backend.acquire(&head.extensions, request).await;
     let leases = leases.map_err(Problem::for_acquire)?.into_iter().map(Lease::from);
     let is_due = backend.extends_leases();
     let mut leases = leases.map(|lease| if is_due { lease.due_soon() } else { lease });
@@ -93,13 +93,7 @@ async fn renew<B: Backend>(
     let (mut head, body) = request.into_parts();
     let body: RenewRequest = read_json(&head.headers, body).await?;
     let id = path_parameter(&mut head).await.parse()?;
-    if body.may_extend == Some(true) {
-        head.extensions.insert(crate::MayExtend(()));
-    }
-    let (renew, format, idle) = body.validate(id)?;
-    head.extensions.insert(format);
-    head.extensions.insert(idle);
-    let renewal = backend.renew(&head.extensions, renew).await?;
+    let renewal = backend.renew(&head.extensions, body.validate(id)?).await?;
     Ok(Json(Renewal::new(id, &renewal)))
 }
 
@@ -192,7 +186,6 @@ async fn consume<B: Backend>(
     let (mut head, body) = request.into_parts();
     let body: ConsumeRequest = read_json(&head.headers, body).await?;
     let key = IdempotencyKey::read(&head.headers, "consume")?;
-    head.extensions.insert(body.project()?);
     let request = body.validate(&path_parameter(&mut head).await, key)?;
     let has_key = request.key.is_some();
     match backend.consume(&head.extensions, request).await {

@@ -8,8 +8,11 @@ use ledger::limits::COUNT_MAX;
 /// `PRODUCT[@VERSION][:COUNT]`
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Product {
+    /// The product's name.
     pub name: String,
+    /// The version that will run.
     pub version: Option<String>,
+    /// The number of seats.
     pub count: Option<u32>,
 }
 
@@ -29,11 +32,13 @@ impl FromStr for Product {
     }
 }
 
+/// Parses a number of seats.
 pub fn parse_count(text: &str) -> Result<u32, String> {
     let count = text.parse().ok().filter(|count| (1..=COUNT_MAX).contains(count));
     count.ok_or_else(|| format!("a count is a whole number from 1 to {COUNT_MAX}"))
 }
 
+/// Parses feature bits, in decimal or as `0x…`.
 pub fn parse_map(text: &str) -> Result<u32, String> {
     let parsed = match text.strip_prefix("0x") {
         Some(digits) => u32::from_str_radix(digits, 16),

@@ -125,7 +125,6 @@ pub(crate) enum OnLoss {
 }
 
 impl Run {
-    #[doc(hidden)]
     pub fn run(mut self, call: &Call) -> Result<Exit, Failure> {
         self.on_loss = self.chosen_on_loss()?;
         if self.pause_limit > PAUSE_LIMIT_MAX {
@@ -273,7 +272,7 @@ impl Run {
             tokio::select! {
                 // A signal is handled before the exit that it caused.
                 biased;
-                received = signals.next_delivery() => {
+                received = signals.next() => {
                     let received = received?;
                     let signal = received.signal;
                     let terminates = signals.terminates(signal);

@@ -36,6 +36,7 @@ impl Pinned {
         connect_with(call, self, || None, with_secret).await
     }
 
+    /// Reads the roots from their files.
     pub fn roots(&self) -> Result<Vec<VendorRoot>, Failure> {
         read_roots(&self.vendor_root)
     }
@@ -79,10 +80,13 @@ pub(crate) async fn connect_job(
 /// What the command can use if its first server cannot be.
 #[derive(PartialEq)]
 pub enum Fallback {
+    /// A borrowed seat.
     Borrowed,
+    /// A node-locked license.
     Local,
 }
 
+/// Connects as an application, with the options that `configure` adds.
 pub async fn connect_with(
     call: &Call,
     pinned: &Pinned,

@@ -64,7 +64,7 @@ impl<'a> Driver<'a> {
 
     /// A paused job runs for an urgent signal. It handles the others when it continues.
     pub(crate) fn forward(&self, received: Delivery, is_urgent: bool) {
-        self.control.forward_once(received);
+        self.control.forward(received);
         self.signal_count.update(|count| count + 1);
         if !is_urgent {
             return;

@@ -154,7 +154,7 @@ impl<'a> Lease<'a> {
                 seat.grant().product
             ));
         } else if let (Standing::AtRisk { why, .. }, false) = (&standing, *warned) {
-            self.console.note(format_args!("trine: the seat was not renewed: {}", why.message));
+            self.console.note(format_args!("trine: the seat was not renewed: {}", why.text()));
             if !seat.outage_tolerance().is_zero() {
                 self.console.note(format_args!(
                     "trine: the license of {} tolerates an outage of {}",

@@ -5,11 +5,8 @@
 #![forbid(unsafe_code)]
 
 // The other seat commands of `trine` share these.
-#[doc(hidden)]
 pub mod checkout;
-#[doc(hidden)]
 pub mod connect;
-#[doc(hidden)]
 pub mod request;
 
 mod command;
@@ -18,7 +15,6 @@ mod driver;
 mod idle;
 mod lease;
 mod pause;
-#[doc(hidden)]
 pub mod probe;
 mod protected;
 mod status;

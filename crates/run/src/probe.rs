@@ -42,6 +42,7 @@ fn marker_name() -> String {
 }
 
 impl Probe {
+    /// Makes the check.
     pub fn run(self) -> Result<Exit, Failure> {
         admin::connection::runtime()?.block_on(async {
             let watched = marker::watch(&marker_name()).await.map_err(|error| error.kind());

@@ -65,6 +65,7 @@ pub struct Wish {
     /// Feature bits that each product's license must have, decimal or 0x…
     #[arg(long, value_name = "MASK", default_value_t = 0, value_parser = parse_map)]
     pub(crate) features: u32,
+    /// The vendor roots that the seats must be proved under.
     #[command(flatten)]
     pub pinned: Pinned,
     /// Further feature bits that a running job needs, by product.

@@ -17,13 +17,11 @@ mod witness;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
-#[doc(hidden)]
 pub use self::memory::into_memory;
 pub use self::supervisor::internal_main;
 pub use self::tree::reap;
 
 /// How a job is asked to end, for messages.
-#[doc(hidden)]
 pub const TERMINATION: &str = "SIGTERM";
 
 impl crate::Status {

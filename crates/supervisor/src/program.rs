@@ -34,7 +34,6 @@ pub enum Report {
 
 /// How the program ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Status {
     Code(i32),
     Signal(i32),

@@ -3,7 +3,6 @@
 
 mod codec;
 mod erased;
-#[doc(hidden)]
 pub mod seats;
 
 /// What applications and operators speak: `trine.v1`.
@@ -12,16 +11,17 @@ pub mod v1 {
     tonic::include_proto!("trine.v1");
 }
 
-/// Calls added after release 0.1.0: `trine.v2`. These messages gain fields, so build them
-/// with `..Default::default()` and match them with `..`.
+/// The newer calls of applications and operators: `trine.v2`. These messages gain fields, so build
+/// them with `..Default::default()` and match them with `..`.
 pub mod v2 {
     #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
     tonic::include_proto!("trine.v2");
 }
 
+// `trine-client` exposes this type, and these methods are not part of its API.
 #[doc(hidden)]
 impl v2::Product {
-    /// When it next loses seats. If it has expired, or the server is older, when it ends.
+    /// When it next loses seats. If it has expired, when it ends.
     pub fn next_end_ms(&self) -> Option<i64> {
         self.next_loss.map_or(self.ends_ms, |loss| loss.at_ms)
     }
@@ -48,7 +48,7 @@ pub use self::peers::v2 as peer_v2;
 mod peers {
     use crate::peer as v1;
 
-    /// Peer calls added after release 0.1.0: `trine.peer.v2`.
+    /// The newer calls between nodes: `trine.peer.v2`.
     pub mod v2 {
         #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
         tonic::include_proto!("trine.peer.v2");
@@ -67,34 +67,27 @@ pub const PERSON_HEADER: &str = "trine-person-bin";
 
 /// The gRPC metadata of a `Clock` reply: how many milliseconds longer than usual other calls may
 /// take, because the disks are slow. Absent if they are not.
-#[doc(hidden)]
 pub const DELAY_HEADER: &str = "trine-delay-ms";
 
 /// The gRPC metadata that selects one of an agent's servers.
-#[doc(hidden)]
 pub const SERVER_HEADER: &str = "trine-server";
 
 /// The gRPC metadata that names a client's marker, an abstract socket. When that ends, an agent
 /// releases the client's leases.
-#[doc(hidden)]
 pub const HOLDER_HEADER: &str = "trine-holder";
 
 /// The response metadata of `Clock` and `Session` that has the cluster's id, a space and its feature
 /// level. Callers hash their machine's traits with that id.
-#[doc(hidden)]
 pub const CLUSTER_HEADER: &str = "trine-cluster";
 
 /// How long a node may delay a renewal that is marked as `background`.
-#[doc(hidden)]
 pub const BACKGROUND_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Begins the bearer token of a joined machine.
-#[doc(hidden)]
 pub const JOINED_PREFIX: &str = "trine_joined_";
 
 /// Begins what a caller without a credential sends in place of a bearer token. The rest names its
 /// machine.
-#[doc(hidden)]
 pub const ANONYMOUS_PREFIX: &str = "trine_anonymous_";
 
 /// Default port of the client listener.

@@ -9,7 +9,6 @@ mod v1;
 
 pub use self::reply::{SeatGrant, SeatReply};
 pub use self::request::{SeatRequest, item_lease};
-pub use self::v1::fits_v1;
 pub use crate::v2::Item;
 use crate::v2::session_request::Call;
 
@@ -22,17 +21,6 @@ pub fn proofs(call: &Call) -> usize {
     }
 }
 
-/// Explains the INVALID `message` with which release 0.1.1 refuses a request that
-/// [needs level 3](SeatRequest::needs_level_three).
-pub fn older_server(call: &Call, message: &str) -> Option<&'static str> {
-    let needs_level_three = matches!(call, Call::Acquire(call) if !call.product.is_empty());
-    (needs_level_three && message.contains("product name \"\"")).then_some(
-        "the server or agent is too old for a project or alternatives; upgrade it, and raise the \
-         cluster to feature level 3",
-    )
-}
-
-#[doc(hidden)]
 impl crate::v2::ConsumeRequest {
     /// The id that a proof names.
     pub fn program_id(&self) -> &[u8] {

@@ -446,7 +446,7 @@ trine_status trine_client_consume_with_id(const trine_client *client,
                                           uint64_t *units_left);
 
 // Like trine_client_consume_with_id(), but `id` may be NULL, and `proved` says whether the charge was
-// verified under a pinned root. An older server or agent gives no proof. If one `is_required`, such
+// verified under a pinned root. Feature levels below 6 give no proof. If one `is_required`, such
 // a server charges nothing, and the reason is LEVEL_TOO_LOW. `units_left` and `proved` may be NULL.
 trine_status trine_client_consume_with_proof(const trine_client *client,
                                              const char *product,

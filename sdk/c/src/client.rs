@@ -198,7 +198,7 @@ pub unsafe extern "C" fn trine_client_consume_with_id(
 }
 
 /// Like trine_client_consume_with_id(), but `id` may be NULL, and `proved` says whether the charge was
-/// verified under a pinned root. An older server or agent gives no proof. If one `is_required`, such
+/// verified under a pinned root. Feature levels below 6 give no proof. If one `is_required`, such
 /// a server charges nothing, and the reason is LEVEL_TOO_LOW. `units_left` and `proved` may be NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_client_consume_with_proof(

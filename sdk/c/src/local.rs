@@ -219,7 +219,8 @@ pub extern "C" fn trine_local_status(
             license: buffers.text(&license.license),
             vendor: buffers.text(&license.vendor),
             reason: buffers.text(license.problem.as_ref().map_or("", |it| it.reason.as_str())),
-            problem: buffers.text(license.problem.as_ref().map_or("", |it| &it.message)),
+            problem: buffers
+                .text(&license.problem.as_ref().map(|it| it.text()).unwrap_or_default()),
             units_left: license.units_left.unwrap_or(0),
             ends: license.end.map_or(0, unix_seconds),
             contact_due: license.contact_due.map_or(0, unix_seconds),

@@ -53,7 +53,7 @@ public partial class TrineClient : IDisposable
 
     /// <summary>
     /// Like <see cref="ConsumeAsync"/>, and also says whether the charge was verified under a pinned root.
-    /// An older server or agent gives no proof. If one is required, it charges nothing.
+    /// Feature levels below 6 give no proof. If one is required, it charges nothing.
     /// </summary>
     public virtual Task<(long UnitsLeft, bool Proved)> ConsumeWithProofAsync(
         string product, long units, string? id = null, bool required = true, CancellationToken cancellationToken = default) =>

@@ -146,7 +146,7 @@ pub(crate) fn local_license(py: Python<'_>, license: License) -> Object {
         on_drive: license.on_drive,
         reason: license.problem.as_ref().map(|problem| problem.reason.as_str()),
         code: license.problem.as_ref().map(|problem| problem.code()),
-        problem: license.problem.map(|problem| problem.message),
+        problem: license.problem.map(|problem| problem.text()),
     }}
 }
 

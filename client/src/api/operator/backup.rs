@@ -1,4 +1,4 @@
-//! The calls of `trine.v2.Backups`. Release 0.1.1 answers them with `UNKNOWN_CALL`.
+//! The calls of `trine.v2.Backups`.
 
 use wire::v2::{self, backups_client::BackupsClient};
 

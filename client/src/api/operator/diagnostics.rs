@@ -1,4 +1,4 @@
-//! The calls of `trine.v2.Diagnostics`. Releases 0.1.0 and 0.1.1 answer them with `UNKNOWN_CALL`.
+//! The calls of `trine.v2.Diagnostics`.
 
 use wire::v2::{self, diagnostics_client::DiagnosticsClient};
 

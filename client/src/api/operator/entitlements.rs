@@ -1,4 +1,4 @@
-//! The calls of `trine.v2.Entitlements`. Release 0.1.0 answers them with `UNKNOWN_CALL`.
+//! The calls of `trine.v2.Entitlements`.
 
 use wire::v2::{self, entitlements_client::EntitlementsClient};
 

@@ -8,7 +8,7 @@ use crate::api::join::Code;
 use crate::transport::connection::{Connection, origin};
 use crate::transport::paging::REPLY_BYTES_MAX;
 use crate::types::endpoints::Endpoint;
-use crate::types::error::{CallError, Reason};
+use crate::types::error::CallError;
 
 #[doc(hidden)]
 impl Operator {
@@ -87,16 +87,11 @@ impl Operator {
         Ok(())
     }
 
-    /// Returns the open subnets, refused joins, cloned machines and all removed machines. The reply
-    /// is empty if the leader runs release 0.1.3.
+    /// Returns the open subnets, refused joins, cloned machines and all removed machines.
     pub async fn admission(&self) -> Result<v2::Admission, CallError> {
         let (mut removed, mut after) = (Vec::new(), String::new());
         loop {
-            let mut page =
-                match call!(self, service.get_admission(v2::GetAdmissionRequest { after })) {
-                    Err(error) if error.reason() == Reason::UnknownCall => v2::Admission::default(),
-                    page => page?,
-                };
+            let mut page = call!(self, service.get_admission(v2::GetAdmissionRequest { after }))?;
             removed.append(&mut page.removed);
             if page.next.is_empty() {
                 return Ok(v2::Admission { removed, ..page });

@@ -1,4 +1,4 @@
-//! The calls of `trine.v2.SitePolicy`. Release 0.1.0 answers them with `UNKNOWN_CALL`.
+//! The calls of `trine.v2.SitePolicy`.
 
 use wire::v2::{self, site_policy_client::SitePolicyClient};
 

@@ -1,5 +1,4 @@
-//! The calls of `trine.v2.Cluster`, `Site`, `Preview`, `Freeze` and `ProductFreeze`. Release 0.1.0
-//! answers them with `UNKNOWN_CALL`.
+//! The calls of `trine.v2.Cluster`, `Site`, `Preview`, `Freeze` and `ProductFreeze`.
 
 use wire::v1;
 use wire::v2::freeze_client::FreezeClient;
@@ -7,9 +6,9 @@ use wire::v2::preview_client::PreviewClient;
 use wire::v2::product_freeze_client::ProductFreezeClient;
 use wire::v2::{self, cluster_client::ClusterClient, site_client::SiteClient};
 
-use super::{Operator, cluster as v1_cluster};
+use super::Operator;
 use crate::transport::connection::{Connection, origin};
-use crate::types::error::{CallError, Reason};
+use crate::types::error::CallError;
 
 impl Operator {
     /// Returns the cluster's status, as a linearizable read at the leader. Licenses beyond the
@@ -29,13 +28,7 @@ impl Operator {
     }
 
     async fn status_page(&self, page: Option<v2::Page>) -> Result<v2::StatusReply, CallError> {
-        match call!(self, cluster.status(v2::StatusRequest { page })) {
-            Err(error) if error.reason() == Reason::UnknownCall => {
-                let old = call!(self, v1_cluster.status(v1::StatusRequest {}))?;
-                Ok(v2::StatusReply { status: Some(old), next: String::new() })
-            }
-            reply => reply,
-        }
+        call!(self, cluster.status(v2::StatusRequest { page }))
     }
 
     /// Lists the vendor root that each installed license is signed under.
@@ -79,14 +72,10 @@ impl Operator {
         call!(self, cluster.rotate_root(v2::RotateRootRequest { old_root, new_root }))
     }
 
-    /// Lists the firms with their roots and portals. The list is empty if the leader runs release
-    /// 0.1.2 or older.
+    /// Lists the firms with their roots and portals.
     #[doc(hidden)]
     pub async fn list_firms(&self) -> Result<v2::ListFirmsReply, CallError> {
-        match call!(self, site.list_firms(v2::ListFirmsRequest {})) {
-            Err(error) if error.reason() == Reason::UnknownCall => Ok(Default::default()),
-            reply => reply,
-        }
+        call!(self, site.list_firms(v2::ListFirmsRequest {}))
     }
 
     /// Records the portal that updates a firm's licenses. Needs feature level 4.

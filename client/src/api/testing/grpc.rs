@@ -8,25 +8,31 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
-use tonic::{Request, Response, Status, Streaming};
-use wire::seats::{SeatReply, fits_v1};
+use tonic::{Code, Request, Response, Status, Streaming};
+use wire::seats::SeatReply;
 use wire::v2::{SessionReply, SessionRequest};
 use wire::{v1, v2};
 
-use super::Listener;
+use super::{Listener, status};
+use crate::types::error::Outcome;
 use crate::types::protocol::{Answer, Call};
 
 type Reply<T> = Result<Response<T>, Status>;
 type Replies<T> = UnboundedReceiverStream<Result<T, Status>>;
 
 pub(super) fn routes(listener: Arc<Listener>) -> Routes {
-    let routes =
-        Routes::new(v1::licensing_server::LicensingServer::from_arc(Arc::clone(&listener)));
-    if listener.shared.knows_v2.load(Ordering::Relaxed) {
-        routes.add_service(v2::licensing_server::LicensingServer::from_arc(listener))
-    } else {
-        routes
-    }
+    Routes::new(v1::licensing_server::LicensingServer::from_arc(Arc::clone(&listener)))
+        .add_service(v2::licensing_server::LicensingServer::from_arc(listener))
+}
+
+/// Returns whether the request is for one seat, without a proof, a lock, a borrow or a project.
+fn is_plain(call: &v2::AcquireRequest) -> bool {
+    let is_one_seat = call.count <= 1 && call.more.is_empty() && call.alternatives.is_empty();
+    is_one_seat
+        && call.nonce.is_empty()
+        && call.release_lock.is_empty()
+        && call.borrow_ms == 0
+        && call.project.is_empty()
 }
 
 /// Answers a unary request as `Call::$kind`.
@@ -42,12 +48,9 @@ macro_rules! unary {
 
 impl Listener {
     async fn answer(&self, call: Call, metadata: &MetadataMap) -> Result<Answer, Status> {
-        if !fits_v1(&call) {
-            return Err(unsupported());
-        }
         Ok(match call {
             Call::Clock(_) => Answer::Clock(self.serve_clock(metadata).await?),
-            Call::Acquire(call) => {
+            Call::Acquire(call) if is_plain(&call) => {
                 let reply = self.acquire_or_wait(call.request.unwrap_or_default()).await?;
                 let mut reply = SeatReply::decode(reply.into()).ok_or_else(unsupported)?;
                 for grant in reply.grants.iter_mut().filter(|grant| grant.ending().is_none()) {
@@ -57,7 +60,7 @@ impl Listener {
                 }
                 Answer::Acquire(reply.into())
             }
-            Call::Renew(call) => {
+            Call::Renew(call) if call.nonce.is_empty() => {
                 let call = call.request.unwrap_or_default();
                 Answer::Renew(self.apply_with_fault(|ledger| ledger.renew(&call)).await?.into())
             }
@@ -67,7 +70,7 @@ impl Listener {
             Call::Cancel(call) => {
                 Answer::Cancel(self.apply_with_fault(|ledger| ledger.cancel(&call)).await?)
             }
-            Call::Unlock(_) | Call::Consume(_) => return Err(unsupported()),
+            _ => return Err(unsupported()),
         })
     }
 
@@ -159,6 +162,13 @@ impl v2::licensing_server::Licensing for Listener {
         Err(unsupported())
     }
 
+    async fn consume_with_proof(
+        &self,
+        _: Request<v2::ConsumeRequest>,
+    ) -> Reply<v2::ConsumeWithProofReply> {
+        Err(unsupported())
+    }
+
     async fn session(
         &self,
         request: Request<Streaming<SessionRequest>>,
@@ -167,6 +177,8 @@ impl v2::licensing_server::Licensing for Listener {
     }
 }
 
+/// The reason is not `UNKNOWN_CALL`, because an upgrade would not help.
 fn unsupported() -> Status {
-    Status::unimplemented("the fake cluster does not support this call")
+    let message = "the fake cluster does not support this call";
+    status(Code::Unimplemented, "INVALID", Outcome::NotDone, message, None)
 }

@@ -90,7 +90,7 @@ impl Renewals {
         if now >= self.needed_at {
             return false;
         }
-        let pause = PAUSE.saturating_mul(1 << self.failures.min(6)).min(RENEW_INTERVAL_MAX);
+        let pause = common::backoff::exponential(PAUSE, RENEW_INTERVAL_MAX, self.failures);
         self.next = self.needed_at.min(now + pause.mul_f64(0.25 + (jitter % 1_000) as f64 / 4e3));
         true
     }

@@ -1,5 +1,6 @@
 mod restore;
 
+use common::detail::Detail;
 use license::content::ContentKey;
 use wire::seats::{Item, SeatRequest};
 
@@ -155,13 +156,8 @@ fn a_paused_application_that_reacquires_accepts_other_features_during_an_outage(
 
 #[test]
 fn a_revoked_or_released_lease_is_not_reacquired_at_its_server() {
-    for ending in ["Revoked", "Released"] {
-        let why = refusal(Reason::LeaseEnded, &EXPIRED.replace("Expired", ending), 0);
-        assert_eq!(
-            Scenario::new(Recovery::Once).renewal_fails(120, why),
-            Some(CurrentSource::Skipped)
-        );
-    }
+    let why = refusal(Reason::LeaseEnded, &Detail::OnPurpose.tag("the lease ended"), 0);
+    assert_eq!(Scenario::new(Recovery::Once).renewal_fails(120, why), Some(CurrentSource::Skipped));
 }
 
 #[test]
@@ -190,7 +186,7 @@ fn a_renewal_that_gains_no_time_is_not_repeated_at_once() {
 fn a_seat_that_was_revoked_during_a_tolerated_outage_takes_no_new_lease() {
     let mut seat = Scenario::new(Recovery::Once);
     seat.state.details.outage_tolerance = Duration::from_mins(15);
-    let revoked = refusal(Reason::LeaseEnded, &EXPIRED.replace("Expired", "Revoked"), 0);
+    let revoked = refusal(Reason::LeaseEnded, &Detail::OnPurpose.tag("the lease ended"), 0);
     assert_eq!(seat.renewal_fails(120, revoked), Some(CurrentSource::Skipped));
     seat.search_fails(120, refusal(Reason::UnknownProduct, "no other source has it", 0));
     assert_eq!(seat.standing(120), "lost");

@@ -226,7 +226,7 @@ impl Attempts {
     }
 
     fn restore_pause(&self, earlier: u32, now: Moment, jitter: u64) -> Duration {
-        let half = RESTORE_PAUSE.saturating_mul(1 << earlier.min(8)).min(RESTORE_PAUSE_MAX) / 2;
+        let half = common::backoff::exponential(RESTORE_PAUSE, RESTORE_PAUSE_MAX, earlier) / 2;
         (half + Duration::from_millis(jitter % millis(half))).min(self.end.since(now))
     }
 }

@@ -8,10 +8,10 @@ use wire::v2::{CheckAcquireReply, SourceAnswer};
 
 use super::Server;
 use crate::sources::check::combine_answers;
-use crate::sources::source::{AcquireParams, answer, is_other_root, unknown_product};
+use crate::sources::source::{AcquireParams, answer, is_other_root};
 use crate::transport::connection::origin;
 use crate::types::deadline::RetryDeadline;
-use crate::types::error::{CallError, Failure, Outcome, Reason};
+use crate::types::error::{CallError, Failure, Reason};
 
 /// The pause between two checks at an agent whose server does not respond.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -74,33 +74,6 @@ impl Server {
             let request = wire::v2::AcquireRequest::from(request);
             SourcesClient::with_origin(connection, origin()).check_acquire(request).await
         };
-        match self.rpc.call(deadline, call).await {
-            Err(error) if matches!(error.reason(), Reason::UnknownCall | Reason::Invalid) => {
-                self.check_listing(request, deadline).await.map(|()| CheckAcquireReply::default())
-            }
-            reply => reply,
-        }
-    }
-
-    /// Approximates the check from the product listing, for release 0.1.3. The listing shows
-    /// neither terms nor policy.
-    async fn check_listing(
-        &self,
-        request: &SeatRequest,
-        deadline: RetryDeadline,
-    ) -> Result<(), CallError> {
-        let item = &request.items[0];
-        let listed = self.list(&item.product, deadline).await?.pop();
-        let product = listed.ok_or_else(|| unknown_product(&item.product))?;
-        let reason = match &*product.state {
-            "serving" if product.free.is_none_or(|free| free >= item.count.into()) => return Ok(()),
-            "serving" => Reason::NoSeatFree,
-            "expired" => Reason::LicenseExpired,
-            "not-yet-active" => Reason::NotYetActive,
-            _ => Reason::SharesMissing,
-        };
-        let message =
-            format!("{} is {}, with {} in use", product.name, product.state, product.used);
-        Err(Failure::new(Outcome::Refused, reason, message).into())
+        self.rpc.call(deadline, call).await
     }
 }

@@ -1,8 +1,6 @@
 //! Consumes units at one server.
 
 use sha2::{Digest as _, Sha256};
-use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, StatusExt as _};
 use wire::seats::NOT_AFTER_AHEAD_MS;
 use wire::v2;
 use wire::v2::licensing_client::LicensingClient;
@@ -21,7 +19,7 @@ use crate::types::retry;
 impl Server {
     pub(super) async fn consume_units(&self, charge: &Charge) -> Result<Charged, CallError> {
         let deadline = RetryDeadline::until(self.rpc.now() + charge.patience);
-        // An older server ignores the roots in the request.
+        // Below feature level 6, a server ignores the roots in the request.
         if !charge.is_repeat {
             self.require_under(&charge.pin.roots, &charge.product, deadline).await?;
         }
@@ -77,17 +75,19 @@ impl Server {
         Ok((Consumed { remaining, at: (&envelope).into(), proved: verifier.is_some() }, proof))
     }
 
-    /// Asks for a proof if the request has a nonce. A server before release 0.1.5 lacks that call.
+    /// Sends a pinned request as `ConsumeWithProof`. A server that would ignore the pin lacks that
+    /// call, so it charges nothing.
     async fn send_charge(
         &self,
         request: &v2::ConsumeRequest,
         deadline: RetryDeadline,
     ) -> Result<v2::ConsumeWithProofReply, CallError> {
-        let unproved = |reply| v2::ConsumeWithProofReply { reply: Some(reply), proof: Vec::new() };
-        if request.nonce.is_empty() && !request.require_proof {
+        if request.vendor_roots.is_empty() && request.nonce.is_empty() && !request.require_proof {
             let call = Call::Consume(request.clone());
             return match self.rpc.seat_call(&call, deadline).await?.reply {
-                Answer::Consume(reply) => Ok(unproved(reply)),
+                Answer::Consume(reply) => {
+                    Ok(v2::ConsumeWithProofReply { reply: Some(reply), proof: Vec::new() })
+                }
                 _ => Err(Failure::bad_answer("the reply belongs to another call").into()),
             };
         }
@@ -95,12 +95,7 @@ impl Server {
             let mut server = LicensingClient::with_origin(connection, origin());
             let mut request = request.clone();
             request.requester.iter_mut().for_each(|it| self.rpc.set_fingerprint(it));
-            match server.consume_with_proof(request.clone()).await {
-                Err(status) if status.code() != Code::Unimplemented => Err(status),
-                Err(_) if request.require_proof => Err(too_old_to_prove()),
-                Err(_) => Ok(server.consume(request).await?.map(unproved)),
-                Ok(reply) => Ok(reply),
-            }
+            server.consume_with_proof(request).await
         };
         self.rpc.call(deadline, call).await
     }
@@ -121,14 +116,4 @@ impl Server {
         let id = Sha256::new().chain_update(charge.id.to_wire()).chain_update(subject);
         Ok(id.finalize()[..16].to_vec())
     }
-}
-
-/// Returns the error that a server below feature level 6 would send.
-fn too_old_to_prove() -> Status {
-    let message = "the server or agent is too old to prove a consumption; upgrade it, and raise \
-                   the cluster to feature level 6";
-    let outcome = [("outcome".to_owned(), "not-done".to_owned())];
-    let details =
-        ErrorDetails::with_error_info(Reason::LevelTooLow.as_str(), wire::ERROR_DOMAIN, outcome);
-    Status::with_error_details(Code::FailedPrecondition, message, details)
 }

@@ -35,7 +35,7 @@ pub(crate) struct Record {
 }
 
 /// The machine id and host fingerprint at the time of the borrow. The id alone is not reliable,
-/// because it can change or be copied to a clone. Releases before 0.1.4 do not use this file.
+/// because it can change or be copied to a clone. A borrow from before 0.1.4 lacks this file.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Origin {
     lease: [u8; 16],
@@ -49,8 +49,8 @@ fn machine_id() -> String {
     id.or_else(|| whoami::hostname().ok()).unwrap_or_default()
 }
 
-/// Further data of a borrow. It has its own file, because programs built with release 0.1.1 read
-/// and rewrite the record. It is useless without the record.
+/// Further data of a borrow. It has its own file, because the record keeps the format of release
+/// 0.1.1. It is useless without the record.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Supplement {
     pub(crate) extension: Option<Extension>,

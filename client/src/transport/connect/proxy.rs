@@ -1,16 +1,22 @@
 //! Tunnels through an HTTP proxy with `CONNECT`. TLS runs inside the tunnel, end to end.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 use std::io;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use http::header::{PROXY_AUTHORIZATION, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Uri};
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::rt::TokioIo;
+use tokio_util::io::InspectReader;
+use tower::Service as _;
 use trine_activation::proxy::Proxy as Setting;
 
 use super::{Misconfigured, Proxy, Stream};
 use crate::types::endpoints::Endpoint;
-
-const RESPONSE_BYTES_MAX: usize = 16 * 1_024;
+use crate::types::error::describe;
+use crate::types::lock;
 
 impl Proxy {
     /// Returns the proxy that `HTTPS_PROXY` and `NO_PROXY` select for a server on the internet.
@@ -30,36 +36,53 @@ impl Proxy {
     }
 
     /// Asks the proxy at the other end of `stream` for a tunnel. The proxy resolves the host name.
-    pub(super) async fn tunnel(&self, stream: &mut impl Stream, to: &Endpoint) -> io::Result<()> {
-        let (proxy, variable, target) =
-            (self.address(), self.0.password_variable(), to.to_string());
-        if !target.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(io::Error::other("a proxy needs a host name in ASCII"));
+    pub(super) async fn tunnel<S: Stream>(&self, stream: S, to: &Endpoint) -> io::Result<S> {
+        let target = format!("https://{to}").parse::<Uri>().ok();
+        let target = target.filter(|_| to.host().is_ascii());
+        let target =
+            target.ok_or_else(|| io::Error::other("a proxy needs a host name in ASCII"))?;
+        let mut headers = HeaderMap::new();
+        headers.insert(USER_AGENT, HeaderValue::from_static("trine"));
+        if let Some(value) = &self.0.authorization {
+            let value = HeaderValue::from_str(value).map_err(io::Error::other)?;
+            headers.insert(PROXY_AUTHORIZATION, value);
         }
-        let header =
-            self.0.authorization.as_ref().map(|it| format!("Proxy-Authorization: {it}\r\n"));
-        let request = format!(
-            "CONNECT {target} HTTP/1.1\r\nHost: {target}\r\nUser-Agent: trine\r\n{}\r\n",
-            header.unwrap_or_default()
-        );
-        stream.write_all(request.as_bytes()).await.map_err(|error| self.failed(&error))?;
-        match status(stream).await.map_err(|error| self.failed(&error))? {
-            200..300 => Ok(()),
+        // `Tunnel`'s errors lack the status code, so keep a copy of the response. It is at most 8 KiB.
+        let response = Arc::new(Mutex::new(Vec::<u8>::new()));
+        let copy = Arc::clone(&response);
+        let keep = move |bytes: &[u8]| lock(&copy).extend_from_slice(bytes);
+        let mut stream = Some(TokioIo::new(InspectReader::new(stream, keep)));
+        let dialed = tower::service_fn(move |_: Uri| {
+            ready(stream.take().ok_or_else(|| io::Error::other("the connection is used up")))
+        });
+        let opening = Tunnel::new(Uri::default(), dialed).with_headers(headers).call(target);
+        match opening.await {
+            Ok(stream) => Ok(stream.into_inner().into_inner()),
+            Err(error) => Err(match status(&lock(&response)) {
+                None | Some(200) => self.failed(&io::Error::other(describe(&error))),
+                Some(code) => self.refused(code, to),
+            }),
+        }
+    }
+
+    fn refused(&self, code: u16, target: &Endpoint) -> io::Error {
+        let (proxy, variable) = (self.address(), self.0.password_variable());
+        match code {
             // tinyproxy answers a wrong password with 401.
-            code @ (401 | 407) => {
+            401 | 407 => {
                 let why = format!(
                     "the proxy {proxy} answered {code}: set {variable} to http://USER:PASSWORD@{proxy} \
                      with a valid password; only Basic authentication is supported"
                 );
-                Err(match self.0.is_optional() {
+                match self.0.is_optional() {
                     true => io::Error::other(why),
                     false => io::Error::other(Misconfigured(why)),
-                })
+                }
             }
-            code @ (403 | 405) => Err(io::Error::other(format!(
+            403 | 405 => io::Error::other(format!(
                 "the proxy {proxy} answered {code}; ask its administrator to allow CONNECT to {target}"
-            ))),
-            code => Err(io::Error::other(format!("the proxy {proxy} answered {code}"))),
+            )),
+            _ => io::Error::other(format!("the proxy {proxy} answered {code}")),
         }
     }
 
@@ -98,45 +121,28 @@ impl Routes {
     }
 }
 
-/// Returns the status code of the final response. It reads no byte beyond that response's header.
-async fn status(stream: &mut impl Stream) -> io::Result<u16> {
-    let (mut line, mut code) = (Vec::new(), None);
-    for _ in 0..RESPONSE_BYTES_MAX {
-        line.push(stream.read_u8().await?);
-        if !line.ends_with(b"\n") {
-            continue;
-        }
-        let text = String::from_utf8_lossy(&line);
-        code = match (code, text.trim().is_empty()) {
-            (Some(100..200), true) => None,
-            (Some(code), true) => return Ok(code),
-            (Some(code), false) => Some(code),
-            (None, _) => {
-                let code = text.strip_prefix("HTTP/1.").and_then(|it| it.split_whitespace().nth(1));
-                let Some(code) = code.and_then(|code| code.parse().ok()) else { break };
-                Some(code)
-            }
-        };
-        line.clear();
-    }
-    Err(io::Error::other("its answer is not an HTTP header of at most 16 KiB"))
+/// Returns the status code with which an HTTP response begins.
+fn status(response: &[u8]) -> Option<u16> {
+    let text = String::from_utf8_lossy(response);
+    text.strip_prefix("HTTP/1.")?.split_whitespace().nth(1)?.parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
-    /// Returns the request that was sent, and the bytes that are left for TLS to read.
-    async fn exchange(response: &str) -> io::Result<(String, String)> {
-        let (mut client, mut server) = tokio::io::duplex(1 << 20);
+    /// Returns what the proxy receives: the request, and then `TLS` through the tunnel.
+    async fn exchange(response: &str) -> io::Result<String> {
+        let (client, mut server) = tokio::io::duplex(1 << 20);
         server.write_all(response.as_bytes()).await?;
         server.shutdown().await?;
-        Proxy::parse("p:8").unwrap().tunnel(&mut client, &Endpoint::new("::1", 7)).await?;
-        client.shutdown().await?;
-        let (mut sent, mut left) = Default::default();
+        let (proxy, to) = (Proxy::parse("a:b@p:8").unwrap(), Endpoint::new("::1", 7));
+        proxy.tunnel(client, &to).await?.write_all(b"TLS").await?;
+        let mut sent = String::new();
         server.read_to_string(&mut sent).await?;
-        client.read_to_string(&mut left).await?;
-        Ok((sent, left))
+        Ok(sent)
     }
 
     #[test]
@@ -156,21 +162,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_complete_2xx_response_opens_the_tunnel() {
+    async fn only_a_complete_200_response_opens_the_tunnel() {
         for response in [
             "HTTP/1.0 200 Connection established\r\nProxy-agent: x\r\n\r\n",
-            "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 204\r\n\r\n",
             "HTTP/1.1 200 OK\nContent-Length: 3\n\n",
         ] {
-            let (sent, left) = exchange(&format!("{response}TLS")).await.unwrap();
+            let sent = exchange(response).await.unwrap();
             assert!(sent.starts_with("CONNECT [::1]:7 HTTP/1.1\r\nHost: [::1]:7\r\n"), "{sent}");
-            assert_eq!(left, "TLS");
+            assert!(sent.contains("proxy-authorization: Basic YTpi\r\n"), "{sent}");
+            assert!(sent.ends_with("\r\n\r\nTLS"), "{sent}");
         }
-        let endless = format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(RESPONSE_BYTES_MAX));
+        let endless = format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(16 * 1_024));
         for response in ["", "SSH-2.0\r\n", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 302\r\n\r\n", &endless]
         {
             let error = exchange(response).await.unwrap_err().to_string();
             assert!(error.starts_with("the proxy p:8"), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refusal_says_what_the_proxy_wants() {
+        for (code, advice) in
+            [(401, "valid password"), (407, "valid password"), (403, "allow CONNECT")]
+        {
+            let error = exchange(&format!("HTTP/1.1 {code} No\r\n\r\n")).await.unwrap_err();
+            assert!(error.to_string().contains(advice), "{error}");
         }
     }
 }

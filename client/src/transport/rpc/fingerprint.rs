@@ -44,7 +44,7 @@ impl RpcClient {
         requester.fingerprint = encoded.unwrap_or_default();
     }
 
-    /// Returns the id and feature level of the server's cluster. Release 0.1.3 reports neither.
+    /// Returns the id and feature level of the server's cluster, once it has reported them.
     pub(crate) fn cluster(&self) -> Option<(String, u16)> {
         let header = self.connections.cluster()?;
         let mut words = header.to_str().ok()?.split(' ');

@@ -10,7 +10,7 @@ use tonic_types::StatusExt as _;
 
 use super::{Answered, RpcClient};
 use crate::transport::connection::{Connection, Lane};
-use crate::transport::keepalive;
+use crate::transport::{keepalive, session};
 use crate::types::deadline::AttemptTimeout;
 use crate::types::endpoints::Endpoint;
 use crate::types::error::{Failure, Outcome, Reason};
@@ -74,16 +74,15 @@ impl RpcClient {
                 let probe_limit = (is_established && self.can_fail_over()).then_some(probe_limit);
                 let limits = (limit, probe_limit, delay);
                 self.on_connection(connection, endpoint, lane, limits, |connection| async move {
-                    let session = connection.session();
                     // The rarer path is boxed, to keep the future small on the usual path.
                     let answer = async {
                         let with_proof = exchange.as_ref().map(Exchange::request);
                         let call = with_proof.as_ref().unwrap_or(call);
                         if lane == Lane::Short && self.sessions {
-                            return session.call(&connection, call).await;
+                            return connection.session().call(&connection, call).await;
                         }
                         // A long poll is unary, so canceling it frees its place at the server.
-                        Box::pin(session.call_unary(&connection, call)).await
+                        Box::pin(session::unary(&connection, call.clone())).await
                     };
                     // A long poll's duration says nothing about the latency of other calls.
                     if is_held_open { answer.await } else { self.measure(delay, answer).await }
@@ -109,10 +108,7 @@ impl RpcClient {
         {
             observer.answered(attempt, answer.as_ref().map_err(|failure| *failure), now);
         }
-        let reply = answer.map_err(|failure| {
-            let older = wire::seats::older_server(call, &failure.message);
-            older.map_or(failure, |why| Failure::new(Outcome::NotDone, Reason::LevelTooLow, why))
-        })?;
+        let reply = answer.map_err(|failure| explain_old_server(call, failure))?;
         let stamp_ms =
             protocol::stamp_ms(&reply).ok_or_else(|| Failure::bad_answer("it has no envelope"))?;
         // A long poll that ends without a grant has the old stamp from when it was queued.
@@ -259,4 +255,13 @@ impl RpcClient {
         }
         Err(failure)
     }
+}
+
+/// Advises an upgrade where release 0.1.1 refuses a valid request as invalid. It finds no product
+/// in a request with a project or alternatives, and it signs no proofs in a session.
+fn explain_old_server(call: &Call, failure: Failure) -> Failure {
+    let has_moved_product = matches!(call, Call::Acquire(call) if !call.product.is_empty());
+    let is_old = (has_moved_product && failure.message.contains("product name \"\""))
+        || failure.message == "a call with a nonce must be made outside a session";
+    if is_old { Failure::too_old("the server does not support this request") } else { failure }
 }

@@ -77,10 +77,12 @@ pub fn create_shared_dir(dir: &Path, mode: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Sets the permission bits.
 pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(mode))
 }
 
+/// The file's mode, if the system has modes.
 pub fn mode(metadata: &Metadata) -> Option<u32> {
     Some(metadata.mode())
 }
@@ -95,6 +97,7 @@ pub fn check_writable(dir: &Path) -> io::Result<()> {
     Ok(access(dir, AccessFlags::all())?)
 }
 
+/// Whether `path` is an executable file.
 pub fn is_program(path: &Path) -> bool {
     path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
 }

@@ -28,6 +28,7 @@ pub fn run_main(main: impl FnOnce() -> ExitCode + Send + 'static) -> ExitCode {
     main()
 }
 
+/// The signals that this process catches.
 #[derive(Debug)]
 pub struct Signals(Vec<(i32, Signal)>);
 
@@ -51,10 +52,12 @@ impl Signals {
 
 /// A child and its descendants. Dropping it kills them all, unless the child has been waited for.
 pub struct Group {
+    /// The group's leader.
     pub child: Child,
 }
 
 impl Group {
+    /// Starts `command` in a new process group.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
         Ok(Self { child: command.process_group(0).spawn()? })
     }
@@ -70,14 +73,12 @@ impl Drop for Group {
 }
 
 /// Keeps the signals of this process's terminal from a child.
-#[doc(hidden)]
 pub fn detach(command: &mut std::process::Command) -> &mut std::process::Command {
     std::os::unix::process::CommandExt::process_group(command, 0)
 }
 
 /// Unblocks all signals, and closes all files but the standard streams. For the start of a process
 /// that outlives its parent, whose locks and pipes it must not keep.
-#[doc(hidden)]
 pub fn drop_inheritance() {
     let _ = SigSet::empty().thread_set_mask();
     let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
@@ -102,6 +103,7 @@ pub fn raise_file_limit() -> u64 {
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
 }
 
+/// What this process uses, if the system reports it.
 pub fn usage() -> Option<Usage> {
     let process = Process::myself().ok()?;
     let stat = process.stat().ok()?;

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 pub enum Manager {}
 
 impl Manager {
+    /// Connects to the service manager. Only Windows supports this.
     pub fn connect() -> io::Result<Self> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -19,10 +20,12 @@ impl Manager {
         match *self {}
     }
 
+    /// Starts the service.
     pub fn start(&self) -> io::Result<()> {
         match *self {}
     }
 
+    /// Whether the service has stopped.
     pub fn is_stopped(&self) -> io::Result<bool> {
         match *self {}
     }

@@ -12,6 +12,7 @@ use nix::unistd::{self, getegid, geteuid};
 /// The environment variable with the user's name.
 pub const NAME_VARIABLE: &str = "USER";
 
+/// Whether this process runs as root.
 pub fn is_administrator() -> bool {
     geteuid().is_root()
 }
@@ -19,24 +20,29 @@ pub fn is_administrator() -> bool {
 /// A Unix user with a group.
 #[derive(Debug, Clone, Copy)]
 pub struct User {
+    /// The user id.
     pub uid: u32,
     gid: u32,
 }
 
 impl User {
+    /// The effective user of this process.
     pub fn current() -> Option<Self> {
         Some(Self { uid: geteuid().as_raw(), gid: getegid().as_raw() })
     }
 
+    /// The user with this login name.
     pub fn named(name: &str) -> Option<Self> {
         let found = unistd::User::from_name(name).ok()??;
         Some(Self { uid: found.uid.as_raw(), gid: found.gid.as_raw() })
     }
 
+    /// The owner of a file.
     pub fn owning(file: &Metadata) -> Option<Self> {
         Some(Self { uid: file.uid(), gid: file.gid() })
     }
 
+    /// The login name.
     pub fn name(self) -> Option<String> {
         Some(unistd::User::from_uid(self.uid.into()).ok()??.name)
     }
@@ -52,6 +58,7 @@ impl User {
         file.set_permissions(Permissions::from_mode(mode))
     }
 
+    /// Makes `command` run as this user.
     pub fn apply_to(self, command: &mut Command) {
         command.uid(self.uid).gid(self.gid);
     }

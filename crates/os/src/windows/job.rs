@@ -48,7 +48,6 @@ impl Job {
     }
 
     /// A job that a launcher may start a process outside of. That process stays in the outer jobs.
-    #[doc(hidden)]
     pub fn with_breakaway() -> io::Result<Self> {
         let job = Self::new()?;
         job.set_limits(

@@ -52,13 +52,11 @@ impl Signals {
     }
 }
 
-#[doc(hidden)]
 pub fn detach(command: &mut std::process::Command) -> &mut std::process::Command {
     std::os::windows::process::CommandExt::creation_flags(command, DETACHED_PROCESS)
 }
 
 /// A detached process has no console, and no signal mask.
-#[doc(hidden)]
 pub fn drop_inheritance() {}
 
 pub struct Group {

@@ -37,7 +37,6 @@ pub struct Control {
 }
 
 /// A supervisor that waits for its job. Dropping it ends that process.
-#[doc(hidden)]
 pub struct Standby {
     pid: Pid,
     /// `None` once the job has them.
@@ -164,13 +163,8 @@ impl Control {
         BootClock.now() >= self.deadline()
     }
 
-    pub fn forward(&self, signal: Signal, from_terminal: bool) {
-        self.forward_once(Delivery { signal, sender: 0, from_terminal });
-    }
-
     /// Forwards a signal, unless the program got it from the same sender.
-    #[doc(hidden)]
-    pub fn forward_once(&self, Delivery { signal, sender, from_terminal }: Delivery) {
+    pub fn forward(&self, Delivery { signal, sender, from_terminal }: Delivery) {
         let order = Order::Forward { signal: signal as i32, sender, from_terminal };
         protocol::send(&self.orders, &order);
     }

@@ -38,19 +38,13 @@ pub struct Signals {
     pub(super) newly_blocked: Vec<i32>,
 }
 
-pub struct Received {
-    pub signal: Signal,
-    /// Whether the terminal sent it to the whole process group.
-    pub from_terminal: bool,
-}
-
 /// A received signal with its sender.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct Delivery {
     pub signal: Signal,
     /// A process id, or 0 for the kernel and for processes outside this PID namespace.
     pub(super) sender: u32,
+    /// Whether the terminal sent it to the whole process group.
     pub(super) from_terminal: bool,
 }
 
@@ -78,13 +72,7 @@ impl Signals {
         })
     }
 
-    pub async fn next(&self) -> Result<Received, Failure> {
-        let Delivery { signal, from_terminal, .. } = self.next_delivery().await?;
-        Ok(Received { signal, from_terminal })
-    }
-
-    #[doc(hidden)]
-    pub async fn next_delivery(&self) -> Result<Delivery, Failure> {
+    pub async fn next(&self) -> Result<Delivery, Failure> {
         self.fd.async_io(Interest::READABLE, read).await.map_err(failed)
     }
 

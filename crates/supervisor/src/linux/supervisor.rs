@@ -164,7 +164,7 @@ impl Supervisor {
             tokio::select! {
                 biased;
                 // SIGCHLD also arrives when a shell continues a program that must stay stopped.
-                received = signals.next_delivery() => {
+                received = signals.next() => {
                     let received = received?;
                     self.note(Recipient::Supervisor, received.signal, received.sender);
                 }

@@ -77,7 +77,6 @@ enum Order {
 }
 
 /// A thread needs no preparation.
-#[doc(hidden)]
 pub struct Standby(());
 
 impl Standby {
@@ -222,15 +221,10 @@ impl Control {
     }
 
     /// The console has sent it to the job already, except to programs that have only windows.
-    pub fn forward(&self, signal: Signal, _from_terminal: bool) {
+    pub fn forward(&self, Delivery { signal }: Delivery) {
         if signal == Signal::SIGTERM {
             self.observer.job.ask_to_end(None);
         }
-    }
-
-    #[doc(hidden)]
-    pub fn forward_once(&self, delivery: Delivery) {
-        self.forward(delivery.signal, delivery.from_terminal);
     }
 
     pub fn clean_up(&self, grace: Duration) {

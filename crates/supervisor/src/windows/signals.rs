@@ -17,29 +17,19 @@ pub enum Signal {
 pub struct Signals(Mutex<trine_os::process::Signals>);
 
 #[derive(Clone, Copy)]
-pub struct Received {
+pub struct Delivery {
     pub signal: Signal,
-    pub from_terminal: bool,
 }
-
-/// Windows names no sender.
-#[doc(hidden)]
-pub type Delivery = Received;
 
 impl Signals {
     pub fn block() -> Result<Self, Failure> {
         Ok(Self(admin::connection::catch(&[trine_os::SIGINT, trine_os::SIGTERM])?.into()))
     }
 
-    pub async fn next(&self) -> Result<Received, Failure> {
+    pub async fn next(&self) -> Result<Delivery, Failure> {
         let is_interrupt = self.termination().await? == trine_os::SIGINT;
         let signal = if is_interrupt { Signal::SIGINT } else { Signal::SIGTERM };
-        Ok(Received { signal, from_terminal: true })
-    }
-
-    #[doc(hidden)]
-    pub async fn next_delivery(&self) -> Result<Delivery, Failure> {
-        self.next().await
+        Ok(Delivery { signal })
     }
 
     pub fn terminates(&self, _signal: Signal) -> bool {

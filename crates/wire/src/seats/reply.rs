@@ -15,7 +15,6 @@ pub struct SeatReply {
     /// The request's position, while it is queued.
     pub queued: Option<v1::Queued>,
     /// Whether a grant freeze covers the queued request, if the server says so.
-    #[doc(hidden)]
     pub frozen: Option<bool>,
 }
 

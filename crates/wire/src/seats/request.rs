@@ -40,7 +40,6 @@ pub struct SeatRequest {
     /// The caller still runs on a lease that a restore has lost.
     pub reclaim: bool,
     /// The caller is a program that has lost its seat and is paused.
-    #[doc(hidden)]
     pub paused: bool,
 }
 
@@ -50,8 +49,8 @@ impl SeatRequest {
         Self { items, ..Self::default() }
     }
 
-    /// Whether it has a field that release 0.1.1 and feature level 2 do not know.
-    pub fn needs_level_three(&self) -> bool {
+    /// Whether it has a field that feature level 2 does not know.
+    fn needs_level_three(&self) -> bool {
         !self.project.is_empty() || !self.alternatives.is_empty()
     }
 
@@ -187,30 +186,6 @@ impl From<v2::AcquireRequest> for SeatRequest {
     }
 }
 
-/// Whether a node at feature level 1 can grant the request. That level has no rule that
-/// depends on the requester or the release date, and the caller checks the features.
-pub(super) fn fits_v1(message: &v2::AcquireRequest) -> bool {
-    let v2::AcquireRequest {
-        request: _,
-        requester: _,
-        release_date_ms: _,
-        proof_format: _,
-        features: _,
-        reclaim: _,
-        paused: _,
-        release_lock,
-        nonce,
-        count,
-        more,
-        borrow_ms,
-        project,
-        alternatives,
-        product,
-    } = message;
-    (release_lock.is_empty() && nonce.is_empty() && *count <= 1 && *borrow_ms == 0)
-        && (more.is_empty() && project.is_empty() && alternatives.is_empty() && product.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
     use prost::Message as _;
@@ -268,7 +243,6 @@ mod tests {
         for request in requests {
             let message = v2::AcquireRequest::from(request.clone());
             assert_eq!(message.request.as_ref().unwrap().product, "");
-            assert!(!fits_v1(&message));
             assert_eq!(SeatRequest::from(message), request);
         }
     }

@@ -6,16 +6,6 @@ use crate::v2::session_reply::Answer;
 use crate::v2::session_request::Call;
 use crate::{v1, v2};
 
-/// Whether `trine.v1` carries all that matters of a call.
-pub fn fits_v1(call: &Call) -> bool {
-    match call {
-        Call::Acquire(call) => super::request::fits_v1(call),
-        Call::Renew(call) => call.nonce.is_empty(),
-        Call::Unlock(_) | Call::Consume(_) => false,
-        Call::Clock(_) | Call::Release(_) | Call::Cancel(_) => true,
-    }
-}
-
 impl From<v1::AcquireRequest> for v2::AcquireRequest {
     fn from(request: v1::AcquireRequest) -> Self {
         Self { request: Some(request), ..Self::default() }
@@ -50,34 +40,6 @@ impl From<v1::SessionRequest> for v2::SessionRequest {
             OldCall::Cancel(call) => Call::Cancel(call),
         });
         Self { number, call }
-    }
-}
-
-impl From<v2::SessionRequest> for v1::SessionRequest {
-    fn from(v2::SessionRequest { number, call }: v2::SessionRequest) -> Self {
-        let call = call.and_then(|call| match call {
-            Call::Clock(call) => Some(OldCall::Clock(call)),
-            Call::Acquire(call) => call.request.map(OldCall::Acquire),
-            Call::Renew(call) => call.request.map(OldCall::Renew),
-            Call::Release(call) => Some(OldCall::Release(call)),
-            Call::Cancel(call) => Some(OldCall::Cancel(call)),
-            Call::Unlock(_) | Call::Consume(_) => None,
-        });
-        Self { number, call }
-    }
-}
-
-impl From<v1::SessionReply> for v2::SessionReply {
-    fn from(v1::SessionReply { number, answer }: v1::SessionReply) -> Self {
-        let answer = answer.map(|answer| match answer {
-            OldAnswer::Clock(reply) => Answer::Clock(reply),
-            OldAnswer::Acquire(reply) => Answer::Acquire(reply.into()),
-            OldAnswer::Renew(reply) => Answer::Renew(reply.into()),
-            OldAnswer::Release(reply) => Answer::Release(reply),
-            OldAnswer::Cancel(reply) => Answer::Cancel(reply),
-            OldAnswer::Failure(failure) => Answer::Failure(failure),
-        });
-        Self { number, answer }
     }
 }
 

@@ -95,7 +95,7 @@ class Client(BaseClient):
     ) -> tuple[int, bool]:
         """Like `consume`, and also returns whether the charge was verified under a pinned root.
 
-        An older server or agent gives no proof. If one is `required`, it charges nothing.
+        Feature levels below 6 give no proof. If one is `required`, it charges nothing.
         """
         return wait(self._client().consume_with_proof(product, units, id, required))
 

@@ -101,8 +101,8 @@ public class TrineClient implements AutoCloseable {
   }
 
   /**
-   * Like {@link #consume(String, long, String)}, but {@code id} may be null. An older server or
-   * agent gives no proof. If one is {@code required}, it charges nothing.
+   * Like {@link #consume(String, long, String)}, but {@code id} may be null. Feature levels
+   * below 6 give no proof. If one is {@code required}, it charges nothing.
    */
   public Consumed consumeWithProof(String product, long units, String id, boolean required) {
     byte[] proved = new byte[1];
