@@ -11,15 +11,16 @@ use ledger::usage::{self, Page};
 use reports::{Extent, History, Period, Query, View};
 
 use crate::ledgers::{BUSY, GOLDEN};
-use crate::{SEPARATOR, Seeds, block_on, files, ok_or_format, read, scratch, split, support};
+use crate::{
+    RELEASES, SEPARATOR, Seeds, block_on, files, ok_or_format, read, scratch, split, support,
+};
 
 /// Where a page has the hash of the previous page.
 const PREVIOUS: Range<usize> = 7..39;
 const MONTH_MS: i64 = 31 * 24 * 3_600_000;
 
 pub(crate) fn seeds() -> Seeds {
-    let exports = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"]
-        .map(|it| read(format!("cli/tests/fixtures/{it}/history.usage")));
+    let exports = RELEASES.map(|it| read(format!("cli/tests/fixtures/{it}/history.usage")));
     let ends = support::ends(&BUSY.ledger);
     let mut histories = Vec::from(exports.each_ref().map(|file| read_export(file).unwrap()));
     histories.push((ends.clone(), BUSY.pages.iter().map(|page| page.bytes.clone()).collect()));

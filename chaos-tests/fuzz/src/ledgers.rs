@@ -20,7 +20,7 @@ use license::terms::{Counting, Terms};
 
 use crate::cluster::{Cluster, KEY, request};
 use crate::support::{self, ISSUED, World, digest_of, subject};
-use crate::{LEVEL, SEPARATOR, Seeds, files, ok_or_format, read, split};
+use crate::{LEVEL, RELEASES, SEPARATOR, Seeds, files, ok_or_format, read, split};
 
 pub(crate) const GOLDEN: &str = "crates/ledger/tests/golden";
 /// The hash and the checksum at the end of a snapshot.
@@ -220,8 +220,7 @@ fn backups() -> Seeds {
         decryptor.decrypt([&key as _].into_iter()).unwrap().read_to_end(&mut plain).unwrap();
         plain
     };
-    [files(GOLDEN, "backup"), ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"].map(decrypt).into()]
-        .concat()
+    [files(GOLDEN, "backup"), RELEASES.map(decrypt).into()].concat()
 }
 
 pub(crate) fn backup_seeds() -> Seeds {

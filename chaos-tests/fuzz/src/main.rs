@@ -61,6 +61,7 @@ const TARGETS: &[Target] = &[
 /// The feature level of [`cluster::Cluster`].
 const LEVEL: ledger::level::Level = ledger::level::HIGHEST;
 const RELEASED: &str = "cli/tests/fixtures/0.1.1";
+const RELEASES: [&str; 6] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4", "0.1.5"];
 /// Separates the parts of an input. Unlike a length prefix, it survives insertions.
 const SEPARATOR: &[u8] = b"<next>";
 

@@ -6,6 +6,7 @@ mod level_2;
 mod level_3;
 mod level_4;
 mod level_5;
+mod level_6;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -35,8 +36,8 @@ use super::caller::{Caller, PATIENCE, eventually};
 use super::cluster::{Cluster, word};
 
 /// Each release's version and feature level.
-const RELEASES: [(&str, u16); 5] =
-    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5)];
+const RELEASES: [(&str, u16); 6] =
+    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5), ("0.1.5", 6)];
 
 /// A private, unpacked copy of one release's files.
 struct Fixtures(TempDir);

@@ -71,7 +71,8 @@ def test_every_row_moves_to_postgresql_and_back(tmp_path, postgres):
 
 
 @pytest.mark.parametrize(
-    ("release", "schema"), [("0.1.1", 2), ("0.1.2", 9), ("0.1.3", 12), ("0.1.4", 14)]
+    ("release", "schema"),
+    [("0.1.1", 2), ("0.1.2", 9), ("0.1.3", 12), ("0.1.4", 14), ("0.1.5", 17)],
 )
 def test_a_released_database_migrates(tmp_path, new_database, release, schema):
     old, new = released(tmp_path / "old", release), Portal(tmp_path, new_database())
@@ -88,6 +89,14 @@ def test_a_released_database_migrates(tmp_path, new_database, release, schema):
         assert api.post(f"tickets/{ticket['id']}/license")["license"] != signed
         unconfirmed = new.api.get("overview")["unconfirmed"]
         assert [it["ticket_id"] for it in unconfirmed] == [ticket["id"]]
+
+
+def test_the_backup_of_0_1_5_keeps_its_addresses_and_alerts(tmp_path):
+    portal = Portal(tmp_path)
+    portal.run("restore", FIXTURES / "0.1.5/portal.backup")
+    rows = contents(portal)
+    assert [it[2] for it in rows["addresses"]] == ["tess@example.com"]
+    assert [it[3] for it in rows["alerts"]] == ["copy_returned"]
 
 
 @pytest.mark.parametrize("source", ["0.1.1", "0.1.2", "0.1.3", "0.1.4", "history"])

@@ -110,6 +110,10 @@ impl Drop for Portal {
     }
 }
 
+fn both(release: &'static str) -> [Portal; 2] {
+    [Portal::from_database(release), Portal::from_backup(release)]
+}
+
 #[test]
 fn the_database_of_0_1_1_opens() {
     let portal = Portal::from_database("0.1.1");
@@ -119,7 +123,7 @@ fn the_database_of_0_1_1_opens() {
 
 #[test]
 fn the_database_and_backup_of_0_1_2_open() {
-    for portal in [Portal::from_database("0.1.2"), Portal::from_backup("0.1.2")] {
+    for portal in both("0.1.2") {
         assert_serves_its_catalog_tickets_and_licenses(&portal);
         let product = portal.oldest("products?q=VIEW-1");
         assert_eq!([&product["unrestricted"], &product["unrestricted_keys"]], [false, false]);
@@ -130,8 +134,7 @@ fn the_database_and_backup_of_0_1_2_open() {
 
 #[test]
 fn the_databases_and_backups_since_0_1_3_open() {
-    let both = |release| [Portal::from_database(release), Portal::from_backup(release)];
-    for portal in ["0.1.3", "0.1.4"].into_iter().flat_map(both) {
+    for portal in ["0.1.3", "0.1.4", "0.1.5"].into_iter().flat_map(both) {
         assert_serves_its_catalog_tickets_and_licenses(&portal);
         assert_eq!(portal.oldest("tickets?reference=hosted")["terms"]["hosted"], "enterprise");
         assert_eq!(portal.get_with_new_key("devices")["items"][0]["name"], "laptop");
@@ -145,10 +148,21 @@ fn the_databases_and_backups_since_0_1_3_open() {
     }
 }
 
+#[test]
+fn the_instructions_limits_and_trials_of_0_1_5_are_kept() {
+    for portal in both("0.1.5") {
+        let product = portal.oldest("products?q=DESK-1");
+        assert_eq!(product["activation_instructions"], "Choose Help, then Activate.");
+        assert_eq!(portal.oldest("tickets?reference=copied")["terms"]["machine_changes"], 3);
+        let trials = portal.get_with_new_key("trials?q=TRIAL-1");
+        assert_eq!(trials["items"][0]["customer"], "tess@example.com");
+    }
+}
+
 /// Reports may gain columns, but a recorded day keeps its rows and figures.
 #[test]
-fn the_books_of_0_1_4_read_as_they_did() {
-    for portal in [Portal::from_database("0.1.4"), Portal::from_backup("0.1.4")] {
+fn the_books_since_0_1_4_read_as_they_did() {
+    for portal in ["0.1.4", "0.1.5"].into_iter().flat_map(both) {
         let days = portal.read("reports/query");
         for report in ["invoice", "sales", "renewals", "changes"] {
             let recorded = portal.read(&format!("reports/{report}.json"));

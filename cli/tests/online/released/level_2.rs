@@ -73,6 +73,9 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
         } else if level >= 5 {
             super::level_5::assert_machines_and_payments_are_restored(&user);
         }
+        if level >= 6 {
+            super::level_6::assert_license_rule_machine_and_charge_are_restored(&user);
+        }
 
         // The borrow and the join code were made for seven days.
         let eight_days_later = files.backup().header.taken.plus_millis(8 * 86_400_000);
