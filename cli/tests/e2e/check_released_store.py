@@ -1,4 +1,7 @@
-"""This build and the release that TRINE_RELEASED names, on one machine."""
+"""This build and the release that TRINE_RELEASED names, on one machine.
+
+This build reads what any release has stored. From 0.1.5 on, the two also share their stores.
+"""
 
 import json
 import os
@@ -17,10 +20,28 @@ from conftest import read_json
 
 site, vendor_keys = test_serve.site, test_serve.vendor_keys
 
+RELEASED = os.environ["TRINE_RELEASED"]
+VERSION = tuple(map(int, subprocess.check_output([RELEASED, "-V"]).split()[1].split(b".")))
+SHARES = VERSION >= (0, 1, 5)
+shared = pytest.mark.skipif(not SHARES, reason="stores are shared from 0.1.5 on")
 
+
+def test_the_releases_charges_and_trial_carry_over(tmp_path):
+    vendor, new, old = Vendor(tmp_path / "vendor"), User(tmp_path / "home"), User(tmp_path / "home")
+    old.trine = RELEASED
+    vendor.license(old, "cad", "--units", 10, "--contact-every", "30d")
+    vendor.license(old, "tried", "--trial", "10d")
+    old.uses("tried")
+    charges = [(old, "a"), (new, "a"), (new, "b")]
+    left = [it.json("units", "consume", "cad", 2, "--id", id)["remaining"] for it, id in charges]
+    assert left == [8, 8, 6]
+    assert new.refusal("tried", via=at("+11d")) == "USAGE_PERIOD_OVER"
+
+
+@shared
 def test_both_read_what_the_other_wrote(tmp_path):
     vendor, new, old = Vendor(tmp_path / "vendor"), User(tmp_path / "home"), User(tmp_path / "home")
-    old.trine = os.environ["TRINE_RELEASED"]
+    old.trine = RELEASED
     vendor.license(old, "cad", "--units", 10, "--contact-every", "30d")
     vendor.license(new, "line", "--allow-emergency")
     vendor.license(new, "tried", "--trial", "10d")
@@ -65,7 +86,7 @@ def spare(user):
 
 def test_a_spare_keeps_its_days_across_an_upgrade_and_a_rollback(tmp_path):
     new, old = User(tmp_path), User(tmp_path)
-    old.trine = os.environ["TRINE_RELEASED"]
+    old.trine = RELEASED
     if "--unlicensed-emergency" not in old.run("agent", "--help").stdout:
         pytest.skip("this release has no emergency mode without a license")
     start, wish = {"temporaryUsageMode": {"activated": True}}, {"name": "SWL-Any"}
@@ -74,7 +95,7 @@ def test_a_spare_keeps_its_days_across_an_upgrade_and_a_rollback(tmp_path):
         grant = call(200, "POST", "/license", wish)
     file = tmp_path / ".local/state/trine/agent/emergency.json"
     file.write_text(json.dumps(json.loads(file.read_text()) | {"left_ms": 6_000 * DAY}))
-    for user in (new, old, new):
+    for user in (new, old, new) if SHARES else (new,):
         with spare(user) as call:
             call(204, "PUT", "/settings", start)
             assert 5.9 * DAY < call(200, "GET", "/information")["remainingTime"] <= 6 * DAY
@@ -85,7 +106,7 @@ def test_a_spare_keeps_its_days_across_an_upgrade_and_a_rollback(tmp_path):
 def on_one_machine(tmp_path):
     machine = Machine(tmp_path, "pc")
     new, old = User(tmp_path / "home", machine), User(tmp_path / "home", machine)
-    old.trine = os.environ["TRINE_RELEASED"]
+    old.trine = RELEASED
     return new, old
 
 
@@ -94,12 +115,12 @@ def test_a_boards_license_gains_its_processor_id_and_serves_both(tmp_path):
     new.machine.make_board("240f31d4e1fdfca7")
     vendor.license(old, "cad", "--expiration", "2099-01-01")
     for image in ("the next image", "the last image"):
-        for user in (new, old):
+        for user in (new, old) if SHARES else (new,):
             user.uses("cad")
         new.machine.set_id(image)
     for offset in ("+30d", "+0d"):
         new.uses("cad", via=at(offset))
-    old.uses("cad", via=at("+31d"))
+    (old if SHARES else new).uses("cad", via=at("+31d"))
     new.machine.make_board("240f31d4e1fdfca8")
     assert new.refusal("cad") == "OTHER_MACHINE"
 
@@ -112,9 +133,22 @@ def test_a_released_license_outlasts_a_kernel_update_and_its_rollback(tmp_path, 
     for serial in (first, "55AA000011223344" + first[-16:], first[-16:], first):
         new.machine.make_imx8mp(serial)
         new.uses("cad")
-    old.uses("cad")
+    if SHARES:
+        old.uses("cad")
 
 
+def test_the_releases_borrow_carries_over(site, tmp_path):
+    site.set_up()
+    site.license("cam", "--seats", 1, "--borrow", "7d", "--hosting", "server")
+    new, old = on_one_machine(tmp_path)
+    new.env = old.env = site.as_user() | {"HOME": str(new.home)}
+    old.run("borrow", "cam", "--for", "1d")
+    new.uses("cam")
+    new.run("return", "cam")
+    assert site.json("seats", "cam")["seats"] == []
+
+
+@shared
 def test_both_are_one_station_and_share_a_borrow(site, tmp_path):
     site.set_up()
     terms = ("--seats", 1, "--counting", "per-machine", "--borrow", "7d", "--hosting", "server")
@@ -133,7 +167,7 @@ def test_both_are_one_station_and_share_a_borrow(site, tmp_path):
 
 def test_a_released_join_keeps_its_identity_and_its_borrow(site, tmp_path):
     new, old = on_one_machine(tmp_path)
-    if "0.1.2" in old.run("--version").stdout:
+    if VERSION < (0, 1, 3):
         pytest.skip("this release has no `trine join`")
     site.set_up()
     site.license("cam", "--seats", 1, "--borrow", "7d", "--hosting", "server")
@@ -141,6 +175,6 @@ def test_a_released_join_keeps_its_identity_and_its_borrow(site, tmp_path):
     old.run("borrow", "cam", "--for", "1d")
     assert new.json("join", invite(site, "lab"))["subject"] == subject
     new.run("return", "cam")
-    for user in (old, new):
+    for user in (old, new) if SHARES else (new,):
         user.uses("cam")
     assert len(site.json("machine", "list")["machines"]) == 1

@@ -18,8 +18,8 @@ const ODD: u8 = 3;
 /// A busy machine can make a transfer slow, which shows nothing either way.
 const SLOW_TRANSFERS_MAX: usize = 5;
 
-/// What a leader logs each time that it asks a node to take over, in the words of each release.
-const ASKED: [&str; 2] = ["transferring leadership", "handing leadership over"];
+/// What a leader logs each time that it asks a node to take over.
+const ASKED: &str = "transferring leadership";
 
 /// Runs `check` with [`ODD`] on this build, and then with only [`ODD`] on the release.
 fn in_both_mixes(check: impl Fn(&Mixed)) {
@@ -95,7 +95,7 @@ impl Mixed<'_> {
     fn times_asked_by(&self, node: u8) -> usize {
         let log = self.cluster.servers().layout().log(Server::Node(node));
         let log = fs::read_to_string(log).expect("its log");
-        log.lines().filter(|line| ASKED.iter().any(|words| line.contains(words))).count()
+        log.lines().filter(|line| line.contains(ASKED)).count()
     }
 
     /// A leader asks again every 150 ms until it sees a later term, which is sooner than any

@@ -74,16 +74,14 @@ fn version_of(cluster: &Cluster, node: u8) -> String {
     word(of.expect("the node"), "version")
 }
 
-/// Checks that the doctor reports nothing but `code`, and that only if it `applies`.
-fn until_warned_if(cluster: &Cluster, applies: bool, code: &str) {
-    if applies {
-        until_found(cluster.caller(), &[], 7, &[(code, "cluster")]);
-    } else {
-        until_found(cluster.caller(), &[], 0, &[]);
-    }
+/// Checks that the doctor reports exactly those of the warnings that apply.
+fn until_warned(cluster: &Cluster, warnings: &[(&str, bool)]) {
+    let applying = warnings.iter().filter(|(_, applies)| *applies);
+    let expected: Vec<_> = applying.map(|(code, _)| (*code, "cluster")).collect();
+    until_found(cluster.caller(), &[], if expected.is_empty() { 0 } else { 7 }, &expected);
 }
 
-/// Both command lines take seats with the features of the release's level, and all nodes
+/// Both command lines take seats with the features of the cluster's first level, and all nodes
 /// reach the same state.
 fn assert_both_builds_are_served(cluster: &Cluster) {
     for user in [&released::caller(cluster.caller()), cluster.caller()] {
@@ -158,7 +156,7 @@ fn assert_rollback_is_refused(cluster: &Cluster, load: &Load) {
 }
 
 /// The nodes and then the balancers get this build while applications work. A node can be
-/// rolled back until the level rises.
+/// rolled back until the level rises above the release's.
 #[test]
 fn a_rolling_upgrade_interrupts_no_application() {
     let cluster = released::cluster();
@@ -171,7 +169,12 @@ fn a_rolling_upgrade_interrupts_no_application() {
     let load = Load::start(&cluster, "work");
     load.go_on("work on the released build");
     assert!(caller.page(&["license", "list"]).contains(&spare));
-    assert_level_stays(&cluster, released::level());
+    assert_eq!(caller.json(&["cluster", "status"])["cluster"]["level"], released::level());
+    let is_below_release = released::level() < released::highest_level();
+    let has_new_level = released::highest_level() < HIGHEST.number();
+    if !is_below_release {
+        assert_level_stays(&cluster, released::level());
+    }
     assert_both_builds_are_served(&cluster);
 
     let version = env!("CARGO_PKG_VERSION");
@@ -181,13 +184,16 @@ fn a_rolling_upgrade_interrupts_no_application() {
         assert_eq!(version_of(&cluster, node), version);
         assert_both_builds_are_served(&cluster);
         if upgraded < 3 {
-            until_warned_if(&cluster, version != released::version(), "VERSIONS_DIFFER");
-            if released::level_can_rise() {
+            until_warned(
+                &cluster,
+                &[("VERSIONS_DIFFER", true), ("LEVEL_CAN_RISE", is_below_release)],
+            );
+            if has_new_level {
                 assert_release_blocks_the_level(&cluster);
             }
         }
     }
-    until_warned_if(&cluster, released::level_can_rise(), "LEVEL_CAN_RISE");
+    until_warned(&cluster, &[("LEVEL_CAN_RISE", released::level_can_rise())]);
 
     // The standby first: applications name `balancer-1` first.
     for balancer in [2, 1] {
@@ -198,7 +204,7 @@ fn a_rolling_upgrade_interrupts_no_application() {
     let follower = Server::Node(rolling_order(&cluster)[0]);
     replace_build(&cluster, follower, released::program());
     load.go_on("work with a node rolled back");
-    // A command must reach that node's log only if the release supports it.
+    // A command must reach the log only if the cluster's level has it.
     let removal = caller.run(&remove);
     assert_eq!(removal.status.success(), released::level() >= 2, "{removal:?}");
     same_hashes(&cluster);
@@ -221,8 +227,12 @@ fn a_rolling_upgrade_interrupts_no_application() {
         caller.json(&remove);
     }
     assert_both_builds_are_served(&cluster);
-    if released::level_can_rise() {
+    if has_new_level {
         assert_rollback_is_refused(&cluster, &load);
+    } else if is_below_release {
+        replace_build(&cluster, follower, released::program());
+        load.go_on("work with a node rolled back after the raise");
+        same_hashes(&cluster);
     }
 
     load.finish(&cluster);

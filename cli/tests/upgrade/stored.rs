@@ -1,21 +1,17 @@
-//! What the released build stored opens in this one, and its client keeps working.
+//! What a release stored opens in this build after all nodes were stopped. From 0.1.5 on, its
+//! command line also keeps working.
 
 use std::fs;
 
+use admin::health;
 use ledger::level::HIGHEST;
 use serde_json::Value;
 use trine_cli::devcluster::Server;
 
 use crate::caller::{Caller, PATIENCE, eventually};
 use crate::cluster::{Cluster, trine, word};
-use crate::load::Load;
-use crate::released;
+use crate::released::{self, run};
 use crate::rolling::same_hashes;
-
-/// Runs a command line whose arguments contain no spaces.
-fn run(user: &Caller, line: &str) -> Value {
-    user.json(&line.split(' ').collect::<Vec<_>>())
-}
 
 /// A cluster of the released build whose vendor directory, license and held seat are all
 /// the work of the released command line.
@@ -23,6 +19,8 @@ struct Site {
     cluster: Cluster,
     old: Caller,
     new: Caller,
+    /// The oldest command line that must work after the upgrade: `old` or `new`.
+    kept: Caller,
     ca: String,
     held: Value,
 }
@@ -32,10 +30,9 @@ impl Site {
         let cluster = released::cluster();
         let new = cluster.caller().with("TRINE_VENDOR_PASSPHRASE", "a vendor's passphrase");
         let old = released::caller(&new);
-        let ca = word(&run(&old, "license request -o request"), "ca_fingerprint");
-        run(&old, "vendor init --dir acme --name Acme --firm 6000042");
-        run(&old, "trust add acme/vendor.root");
-        let mut site = Self { cluster, old, new, ca, held: Value::Null };
+        let kept = if released::is_supported() { old.clone() } else { new.clone() };
+        let ca = released::trust_new_vendor(&old);
+        let mut site = Self { cluster, old, new, kept, ca, held: Value::Null };
         site.issue(&site.old, "--dir acme --seats 9 -o 1.license");
         run(&site.old, "license install 1.license");
         site.held = run(&site.old, "acquire cad --ttl 1h");
@@ -48,6 +45,22 @@ impl Site {
             vendor,
             &format!("vendor issue --request request --ca-fingerprint {ca} --product cad {rest}"),
         );
+    }
+
+    /// Logs more entries than the snapshot interval, and waits until each node has a snapshot.
+    fn work_until_snapshots(&self) {
+        for _ in 0..60 {
+            self.old.page(&["run", "cad", "--", "true"]);
+        }
+        for node in Server::NODES {
+            let port = self.cluster.servers().ports().health(node);
+            eventually("a snapshot", || {
+                let metrics = self.cluster.block_on(health::get(port, "/metrics"))?.body;
+                let line =
+                    metrics.lines().find(|it| it.starts_with("trine_raft_snapshot_index"))?;
+                (line.rsplit(' ').next()?.parse::<f64>().ok()? > 0.0).then_some(())
+            });
+        }
     }
 
     /// Kills all servers, calls `meanwhile` with each node's data directory, and starts
@@ -69,7 +82,7 @@ impl Site {
 
     fn until_renewed(&self) {
         let renew = ["renew", &word(&self.held, "lease"), "--token", &word(&self.held, "token")];
-        eventually("the seat is renewed", || self.old.run(&renew).status.success().then_some(()));
+        eventually("the seat is renewed", || self.kept.run(&renew).status.success().then_some(()));
     }
 
     /// Raises the level to this build's highest, unless the cluster is there already.
@@ -83,10 +96,8 @@ impl Site {
 #[test]
 fn data_directories_licenses_and_vendor_directories_carry_over() {
     let site = Site::start();
-    let Site { cluster, old, new, .. } = &site;
-    let load = Load::start(cluster, "cad");
-    (0..20).for_each(|_| load.go_on("enough entries for a snapshot"));
-    load.finish(cluster);
+    let Site { cluster, old, new, kept, .. } = &site;
+    site.work_until_snapshots();
     site.issue(old, "--dir acme --seats 10 -o 2.license");
     run(old, "vendor init --dir own --name Acme --firm 6000042");
     site.issue(old, "--dir own --seats 1000000 --serial 9 --from-scratch -o own.license");
@@ -106,7 +117,7 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
     if released::level() < 2 {
         assert_eq!(new.refused(3, &proved).reason, "LEVEL_TOO_LOW");
     }
-    run(old, "usage verify");
+    run(kept, "usage verify");
     site.raise_level();
     new.page(&proved);
     run(new, "vendor protect /bin/sh --dir acme --product cad -o program");
@@ -115,40 +126,35 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
         assert_eq!(new.refused(3, &protected).reason, "NO_CONTENT_KEY");
     } else {
         new.page(&protected);
-        old.page(&protected);
+        kept.page(&protected);
     }
     assert_eq!(new.refused(3, &["license", "install", "own.license"]).reason, "FIRM_BOUND");
-    old.refused(3, &["license", "install", "own.license"]).says(&["trine serve --dir"]);
+    kept.refused(3, &["license", "install", "own.license"]).says(&["trine serve --dir"]);
     assert_eq!(run(new, "license install 2.license")["serving"], true);
     site.issue(new, "--dir acme -o 3.license");
-    let installed = run(old, "license install 3.license");
+    let installed = run(kept, "license install 3.license");
     assert_eq!((&installed["serial"], &installed["serving"]), (&3.into(), &true.into()));
     new.page(&protected);
     same_hashes(cluster);
 
-    old.page(&["run", "cad", "--", "true"]);
-    assert_eq!(run(old, "seats cad")["seats"].as_array().map(Vec::len), Some(1));
-    assert_eq!(run(old, "license list")["licenses"][0]["serial"], 3);
-    assert_eq!(run(old, "cluster status")["cluster"]["level"], HIGHEST.number());
-    old.give_back(&site.held);
+    kept.page(&["run", "cad", "--", "true"]);
+    assert_eq!(run(kept, "seats cad")["seats"].as_array().map(Vec::len), Some(1));
+    assert_eq!(run(kept, "license list")["licenses"][0]["serial"], 3);
+    assert_eq!(run(kept, "cluster status")["cluster"]["level"], HIGHEST.number());
+    kept.give_back(&site.held);
     run(new, &format!("license remove {} --yes", word(&installed, "license")));
-    run(old, "license install 3.license");
-    if released::level() < 2 {
-        // The history now has details that the release cannot read.
-        old.refused(9, &["usage", "verify"]).says(&["feature level"]);
-    } else {
-        run(old, "usage verify");
-    }
+    run(kept, "license install 3.license");
+    run(kept, "usage verify");
     run(new, "usage verify");
-    let key = word(&run(old, "cluster backup-key -o key"), "recipient");
-    run(old, &format!("cluster backup new.backup --recipient {key}"));
+    let key = word(&run(kept, "cluster backup-key -o key"), "recipient");
+    run(kept, &format!("cluster backup new.backup --recipient {key}"));
     run(new, "cluster backup --verify new.backup --identity key");
 }
 
 #[test]
 fn a_backup_of_the_released_build_is_restored() {
     let site = Site::start();
-    let Site { cluster, old, new, .. } = &site;
+    let Site { cluster, old, new, kept, .. } = &site;
     let key = word(&run(old, "cluster backup-key -o key"), "recipient");
     let borrows = released::level() >= 2;
     if borrows {
@@ -176,10 +182,10 @@ fn a_backup_of_the_released_build_is_restored() {
         assert_eq!(cluster.held("cad").len(), 1);
     }
 
-    // Until the level rises, the released build reads this build's backups too.
+    // Until the level rises, a supported release reads this build's backups too.
     run(new, &format!("cluster backup new.backup --recipient {key}"));
-    run(old, "cluster backup --verify new.backup --identity key");
+    run(kept, "cluster backup --verify new.backup --identity key");
     site.raise_level();
-    let granted = run(old, "acquire cad --wait 30s");
+    let granted = run(kept, "acquire cad --wait 30s");
     assert!(granted["token"].as_u64() > site.held["token"].as_u64(), "{granted}");
 }
