@@ -76,26 +76,30 @@ impl<'a, T: Copy> Table<'a, T> {
 
     /// A column of names. Case is ignored, `ws-9` precedes `ws-10`, and empty cells are last.
     pub(crate) fn text<S: AsRef<str>>(self, title: &'static str, text: impl Fn(T) -> S) -> Self {
-        let mut table = self.column(title, |row| natural_key(text(row).as_ref()));
+        self.add_text(title, &|row| text(row).as_ref().to_owned())
+    }
+
+    fn add_text(self, title: &'static str, text: &dyn Fn(T) -> String) -> Self {
+        let mut table = self.column(title, |row| natural_key(&text(row)));
         if table.headings.last().is_some_and(|it| !it.order.is_empty()) {
-            table.rows.sort_by_cached_key(|row| text(*row).as_ref().is_empty());
+            table.rows.sort_by_cached_key(|row| text(*row).is_empty());
         }
         table
     }
 
     /// A column of dates or states.
     pub(crate) fn column<K: Ord>(self, title: &'static str, key: impl Fn(T) -> K) -> Self {
-        self.add(title, Kind::Plain, key)
+        self.add(title, Kind::Plain, &key)
     }
 
     /// A column that is aligned to the right. The first click puts the largest value first.
     pub(crate) fn number<K: Ord>(self, title: &'static str, key: impl Fn(T) -> K) -> Self {
-        self.add(title, Kind::Number, key)
+        self.add(title, Kind::Number, &key)
     }
 
     /// The same for a number after a bar, which is aligned to the left.
     pub(crate) fn gauge<K: Ord>(self, title: &'static str, key: impl Fn(T) -> K) -> Self {
-        self.add(title, Kind::Gauge, key)
+        self.add(title, Kind::Gauge, &key)
     }
 
     /// A number column for hours and shares. Floats that are not negative have the order of their bits.
@@ -103,7 +107,8 @@ impl<'a, T: Copy> Table<'a, T> {
         self.number(title, |row| key(row).abs().to_bits())
     }
 
-    fn add<K: Ord>(mut self, title: &'static str, kind: Kind, key: impl Fn(T) -> K) -> Self {
+    /// With a trait object, columns of one type share the compiled sort.
+    fn add<K: Ord>(mut self, title: &'static str, kind: Kind, key: &dyn Fn(T) -> K) -> Self {
         let words = title.split(|it: char| !it.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
         let ascending = words.collect::<Vec<_>>().join("-").to_ascii_lowercase();
         let descending = format!("-{ascending}");

@@ -58,17 +58,30 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".trine.v2.Product")
         .codec_path("crate::codec::Codec")
         .compile_fds(descriptors)?;
-    for file in ["trine.v1.rs", "trine.v2.rs"] {
-        share_unary_calls(&out.join(file))?;
+    for package in ["v1", "v2", "peer.v1", "peer.v2"] {
+        share_unary_calls(&out.join(format!("trine.{package}.rs")))?;
     }
     Ok(())
 }
 
-/// Sends the clients' unary calls through `erased::unary`.
+/// Sends the unary calls of clients and servers through the module `erased`.
 fn share_unary_calls(file: &Path) -> Result<(), Box<dyn std::error::Error>> {
-    let (code, call) = (std::fs::read_to_string(file)?, "self.inner.unary(");
-    if !code.contains(call) {
+    const CLIENT: &str = "self.inner.unary(";
+    const SERVER: &str = "grpc.unary(method, req)";
+    const NEW_SERVER: &str = "let mut grpc = tonic::server::Grpc::new(codec)";
+
+    let code = std::fs::read_to_string(file)?;
+    if [CLIENT, SERVER, NEW_SERVER].iter().any(|text| !code.contains(text)) {
         return Err(format!("no unary call in {}", file.display()).into());
     }
-    Ok(std::fs::write(file, code.replace(call, "crate::erased::unary(&mut self.inner, "))?)
+    let code = code.replace(CLIENT, "crate::erased::unary(&mut self.inner, ");
+    let mut handlers = code.split(NEW_SERVER);
+    let mut shared = handlers.next().unwrap_or_default().to_owned();
+    for handler in handlers {
+        if handler.contains(SERVER) {
+            shared += "let (method, codec) = crate::erased::handler(method, codec);\n";
+        }
+        shared.extend([NEW_SERVER, handler]);
+    }
+    Ok(std::fs::write(file, shared)?)
 }

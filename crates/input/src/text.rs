@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8, UTF_16LE};
 
 /// The byte order mark.
 pub const BOM: &str = "\u{feff}";
@@ -39,18 +39,13 @@ pub fn to_text(bytes: &[u8]) -> Text {
     Text { text, guessed: Some(encoding.name()) }
 }
 
-/// Converts UTF-16 to UTF-8 and removes a byte order mark. Other input is unchanged, so
-/// the result may be invalid UTF-8.
+/// Removes a byte order mark, and converts to UTF-8 if the mark is that of UTF-16. Other input is
+/// unchanged, so the result may be invalid UTF-8.
 ///
 /// The C library calls this, and any decoder of `encoding_rs` would link the tables of all code
 /// pages into it.
 pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or(match bytes {
-        // Stored configurations and logs may be UTF-16 without a mark.
-        [1..=127, 0, 1..=127, 0, ..] => (UTF_16LE, 0),
-        [0, 1..=127, 0, 1..=127, ..] => (UTF_16BE, 0),
-        _ => (UTF_8, 0),
-    });
+    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
     if encoding == UTF_8 {
         return Cow::Borrowed(&bytes[mark..]);
     }
@@ -99,12 +94,10 @@ mod tests {
     #[test]
     fn every_encoding_gives_the_same_text() {
         let text = "name = \"Büro 🔑\"\r\n";
-        for saved in [text.to_owned(), format!("{BOM}{text}")] {
-            assert_eq!(to_utf8(saved.as_bytes()), text.as_bytes());
-            for order in [u16::to_le_bytes, u16::to_be_bytes] {
-                let bytes: Vec<u8> = saved.encode_utf16().flat_map(order).collect();
-                assert_eq!(to_utf8(&bytes), text.as_bytes());
-            }
+        let marked = format!("{BOM}{text}");
+        let wide = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
+        for saved in [wide(u16::to_le_bytes), wide(u16::to_be_bytes), Vec::from(&*marked), text.into()] {
+            assert_eq!(to_utf8(&saved), text.as_bytes());
         }
     }
 

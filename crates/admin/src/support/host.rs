@@ -98,8 +98,8 @@ fn tail(path: &Path) -> io::Result<String> {
     if start > 0 {
         bytes.drain(..bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
     }
-    // Secrets in UTF-16 would not be recognized.
-    let bytes = input::to_utf8(&bytes);
+    // A secret in UTF-16 is recognized only without its zero bytes. A tail has no byte order mark.
+    bytes.retain(|byte| *byte != 0);
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
