@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures two builds in alternating rounds, and fails if the newer one has become slower.
 
-benches/beside_release.py "$(.ci/released 0.1.2 rocksdb release)" target/release/trine
+benches/beside_release.py "$(.ci/released 0.1.5 rocksdb release)" target/release/trine
 """
 
 import argparse

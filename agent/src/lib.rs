@@ -39,7 +39,6 @@ pub const PATIENCE: Duration = Duration::from_millis(2_200);
 
 /// What an agent serves. The fields are the flags of `trine agent`.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Config {
     /// The Unix socket.
     pub socket: Option<PathBuf>,
@@ -65,7 +64,6 @@ pub struct Config {
 
 /// Where a running agent is.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Ready {
     /// The Unix socket.
     pub socket: Option<PathBuf>,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use admin::authority::{self, Certificate};
+use admin::authority;
 use admin::connection::Connection;
 use admin::context::{Credential, Pair, Purpose, Target};
 use admin::world::World;
@@ -139,9 +139,10 @@ async fn fill(cluster: &DevCluster) -> Result<(), Failure> {
     let dir = cluster.layout().pki();
     let authority = authority::open_authority(&dir)?;
     for holder in 1..=HOLDERS {
-        let certificate = Certificate::Application(format!("holder-{holder}"));
-        authority::issue(&authority, &dir, &certificate, 1, Existing::Keep, &WORLD)?;
-        let stem = dir.join(certificate.file_stem());
+        let identity = pki::Identity::new(pki::Role::Application, &format!("holder-{holder}"));
+        let (identity, day) = (identity.map_err(Failure::usage)?, authority::validity(1, &WORLD));
+        let stem =
+            dir.join(authority::issue(&authority, &dir, &identity, &[], day, Existing::Keep)?);
         let pair = Pair { cert: stem.with_extension("pem"), key: stem.with_extension("key") };
         let target = Target {
             credential: Credential::Certificate(pair),

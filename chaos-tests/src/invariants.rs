@@ -55,7 +55,7 @@ use std::fmt;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::counters::Counters;
+use ledger::seats::counters::Counters;
 use ledger::view::{LicenseView, PoolView};
 use node::base::config::Snapshots;
 use node::raft::{Entry, LogId};

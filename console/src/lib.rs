@@ -38,7 +38,6 @@ use crate::cache::Cache;
 use crate::navigation::Navigation;
 
 /// What a console shows, and to whom.
-#[non_exhaustive]
 pub struct Config {
     /// The cluster, and the operator identity to use.
     pub target: Target,

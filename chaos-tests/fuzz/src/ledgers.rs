@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::sync::LazyLock;
 
-use ledger::backup::{Backup, Front, Header};
+use ledger::cluster::backup::{Backup, Front, Header};
 use ledger::command::{
     Acquire, AcquireOption, AcquireWith, Batch, Command, Consume, Item, LeaseId, Release, Renew,
     Requester, Restore, RestoreFinish, Token,
@@ -34,7 +34,7 @@ pub(crate) static BUSY: LazyLock<Cluster> = LazyLock::new(|| {
     }
     let rules = "[[max]]\nusers = ['*']\nper = 'user'\nseats = 9\n\
                  [[reserve]]\nproducts = ['cad']\nusers = ['user-2']\nseats = 1";
-    let rules = policy::parse(rules).unwrap().commands(0, &subject("ops"));
+    let rules = policy::parse(rules).unwrap().0.commands(&Default::default(), 0, &subject("ops"));
     for command in rules.into_iter().chain(workload(0)) {
         _ = cluster.apply(command);
     }

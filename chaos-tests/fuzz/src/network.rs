@@ -8,7 +8,7 @@ use axum::http::{Extensions, Request};
 use ledger::name::HolderName;
 use ledger::time::Ttl;
 use license::product::ProductName;
-use rest::{Backend, Consume, Labels, Lease, Problem, Release, Renew, Renewal, SeatOrder};
+use rest::{Backend, Consume, Lease, Problem, Release, Renew, Renewal, SeatOrder};
 use tower::ServiceExt;
 
 use crate::{SEPARATOR, Seeds, block_on, ok_or_format, split};
@@ -78,11 +78,7 @@ struct Granting;
 impl Backend for Granting {
     const IS_AGENT: bool = true;
 
-    async fn acquire_seats(
-        &self,
-        _: &Extensions,
-        order: SeatOrder,
-    ) -> Result<Vec<(Lease, Labels)>, Problem> {
+    async fn acquire(&self, _: &Extensions, order: SeatOrder) -> Result<Vec<Lease>, Problem> {
         let request = order.request;
         Ttl::from_millis(request.ttl_ms).unwrap();
         HolderName::parse(&request.holder).unwrap();
@@ -108,6 +104,15 @@ impl Backend for Granting {
 
     async fn products(&self, _: &Extensions) -> Result<Vec<wire::v2::Product>, Problem> {
         Ok(Vec::new())
+    }
+
+    async fn holders(
+        &self,
+        _: &Extensions,
+        request: wire::v2::HoldersRequest,
+    ) -> Result<wire::v2::HoldersReply, Problem> {
+        ProductName::parse(&request.product).unwrap();
+        Ok(Default::default())
     }
 }
 

@@ -24,8 +24,7 @@ fn examples(is_valid: fn(&str) -> bool) -> Seeds {
 }
 
 pub(crate) fn policy_seeds() -> Seeds {
-    let mut seeds =
-        examples(|text| policy::parse_with_licenses(text).is_ok_and(|it| !it.0.rules.is_empty()));
+    let mut seeds = examples(|text| policy::parse(text).is_ok_and(|it| !it.0.rules.is_empty()));
     seeds.push(read("deploy/policy.example.toml"));
     seeds.extend(options_seeds().iter().flat_map(|it| import(it)).map(|it| it.source.into()));
     seeds
@@ -33,19 +32,19 @@ pub(crate) fn policy_seeds() -> Seeds {
 
 /// A ledger must accept every policy that parses, and keep its invariants under it.
 pub(crate) fn policy(data: &[u8]) -> Option<()> {
-    let (parsed, licenses) = policy::parse_with_licenses(str::from_utf8(data).ok()?).ok()?;
+    let (parsed, licenses) = policy::parse(str::from_utf8(data).ok()?).ok()?;
     policy::warnings(&parsed, &Policy::default(), &Capacities::from([("cad".into(), Some(6))]));
     parsed.rules.iter().for_each(|rule| _ = policy::describe_requesters(&parsed, rule));
     let mut ledger = BUSY.ledger.clone();
     for reply in
-        ledgers::apply(&mut ledger, 1, parsed.commands_with(&licenses, 1, &subject("ops"))).replies
+        ledgers::apply(&mut ledger, 1, parsed.commands(&licenses, 1, &subject("ops"))).replies
     {
         assert_eq!(reply.outcome, Outcome::Done);
     }
     let (user, machine, address) = (Some("alice"), Some("render01"), "10.20.0.1".parse().ok());
     let who = Who { subject: "app:test", user, machine, address, ..Who::default() };
     for product in ledger.policy().products().chain([&ProductName::parse("cad").unwrap()]) {
-        policy::explain(ledger.policy(), &who, product).facts();
+        policy::explain(ledger.policy(), &who, product, policy::Context::default()).facts();
     }
     ledgers::apply(&mut ledger, 1, ledgers::workload(10));
     assert_eq!(ledger.check(), Ok(()));
@@ -53,8 +52,10 @@ pub(crate) fn policy(data: &[u8]) -> Option<()> {
 }
 
 pub(crate) fn options_seeds() -> Seeds {
-    let has_rules =
-        |text: &str| flexnet::import(text.as_bytes()).is_ok_and(|it| !it.policy.rules.is_empty());
+    let has_rules = |text: &str| {
+        let source = Source { bytes: text.as_bytes(), ..Source::default() };
+        flexnet::import(&[source], &[]).is_ok_and(|it| !it.policy.rules.is_empty())
+    };
     let site = read("crates/policy/tests/policy/site.opt");
     let mut seeds = examples(has_rules);
     seeds.extend([[&site[..], &seeds[0], &seeds[1]].join(SEPARATOR), site]);
@@ -71,7 +72,7 @@ fn import(data: &[u8]) -> Option<Policy> {
     let kinds = [(None, None), (Some(FirmCode(7)), None), (None, Some(Format::Rlm))];
     let source = |(bytes, (vendor, format))| Source { name: "site.opt", bytes, vendor, format };
     let sources: Vec<_> = split(data, SEPARATOR).into_iter().zip(kinds).map(source).collect();
-    match flexnet::import_all(&sources) {
+    match flexnet::import(&sources, &[]) {
         Ok(import) => Some(import.policy),
         Err((name, problems)) => {
             // Line 0 means that the policy as a whole exceeds a limit.

@@ -1,6 +1,6 @@
 //! Backs up the simulated cluster and restores it.
 
-use ledger::backup::Backup;
+use ledger::cluster::backup::Backup;
 use ledger::level::Level;
 use wire::v1::{BeginRestoreReply, BeginRestoreRequest, RestorePartRequest};
 

@@ -86,8 +86,7 @@ impl Agent {
                 options.usual_patience(agent::PATIENCE).local_licenses(store.clone())
             };
             let connection = connect_with(call, &Pinned::default(), fallback, configure).await?;
-            let agent =
-                agent::Agent::start_with(config, connection, store, call.world.wall).await?;
+            let agent = agent::Agent::start(config, connection, store, call.world.wall).await?;
             let ready = &agent.ready;
             call.console.result(ready, |page| {
                 page.line(format_args!(

@@ -106,7 +106,9 @@ impl Lmstat {
         let feature = self.feature.as_deref().unwrap_or_default();
         // Without a listing, this only shows that an application reaches the cluster.
         let products = match (shows_usage, self.inventory.as_deref()) {
-            (false, None) => client.product_page(Default::default()).await.map(|it| it.products),
+            (false, None) => {
+                client.product_page(Default::default(), &[]).await.map(|it| it.products)
+            }
             (true, None) => client.products_named(feature).await,
             (false, Some(feature)) => client.products_named(feature).await,
             (true, Some(_)) => client.products().await,

@@ -288,8 +288,9 @@ fn show(call: &Call, licenses: &[License]) -> Result<(), Failure> {
         let mut problems: Vec<_> = licenses.iter().filter_map(|it| it.problem.as_ref()).collect();
         problems.dedup();
         for problem in problems {
-            page.line(visible(&problem.message));
-            let command = hints::command(problem.code(), &problem.message);
+            page.line(visible(&problem.text()));
+            let command =
+                hints::command(&Failure::refused(problem.reason.as_str(), &problem.message));
             if let Some(command) = command.filter(|it| !it.contains("local status")) {
                 page.line(format_args!("  {command}"));
             }
@@ -344,7 +345,7 @@ fn to_json(license: &License) -> Value {
         "file": license.file.to_string_lossy(),
         "reason": license.problem.as_ref().map(|problem| problem.reason.as_str()),
         "code": license.problem.as_ref().map(|problem| problem.code()),
-        "problem": license.problem.as_ref().map(|problem| &problem.message),
+        "problem": license.problem.as_ref().map(|problem| problem.text()),
     })
 }
 

@@ -98,8 +98,9 @@ async fn status(call: &Call, store: &Store) -> Result<Exit, Failure> {
             Err(error) => {
                 let is_removed = error.reason() == Reason::NoIdentity;
                 let status = if is_removed { "signed-out" } else { "unchecked" };
-                let mut problem = error.failure().message.clone();
-                if let Some(command) = admin::hints::command(error.code(), &problem) {
+                let failure = Failure::refused(error.reason().as_str(), &error.failure().message);
+                let mut problem = failure.message().to_owned();
+                if let Some(command) = admin::hints::command(&failure) {
                     problem = format!("{problem}; {command}");
                 }
                 (stored, status, Some(problem))

@@ -20,7 +20,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use common::files::Existing;
 use license::product::WallTime;
-use pki::{Authority, Identity, Profile, Restricted, Role};
+use pki::{Authority, Identity, Profile, Role};
 use serde::Serialize;
 
 use super::Call;
@@ -239,12 +239,8 @@ impl Issue {
             }
             Whom::Application { name, terms } => (Identity::new(Role::Application, &name), terms),
             Whom::Operator { name, terms } => (Identity::new(Role::Operator, &name), terms),
-            Whom::Viewer { name, terms } => {
-                (Identity::restricted(Restricted::Viewer, &name), terms)
-            }
-            Whom::Backup { name, terms } => {
-                (Identity::restricted(Restricted::Backup, &name), terms)
-            }
+            Whom::Viewer { name, terms } => (Identity::new(Role::Viewer, &name), terms),
+            Whom::Backup { name, terms } => (Identity::new(Role::Backup, &name), terms),
             Whom::Enroller(place) => return place.issue_enroller(world),
         };
         let (dir, existing) = (&terms.place.dir, Existing::forced(terms.place.force));

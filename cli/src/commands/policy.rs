@@ -78,7 +78,7 @@ async fn connect(call: &Call) -> Result<Connection, Failure> {
 fn read(path: &Path) -> Result<(policy::Policy, RuleLicenses), Failure> {
     let text = input::read_text(path, SOURCE_BYTES_MAX as u64)
         .map_err(|error| Failure::reading("policy", path, &error).with_exit(Exit::Usage))?;
-    policy::parse_with_licenses(&text).map_err(|problems| invalid(path, &problems))
+    policy::parse(&text).map_err(|problems| invalid(path, &problems))
 }
 
 fn invalid(path: &Path, problems: &[Problem]) -> Failure {

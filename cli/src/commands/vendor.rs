@@ -18,6 +18,7 @@ use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::Existing;
+use license::keyfile::Cost;
 use license::product::FirmCode;
 use serde::Serialize;
 use vendor::directory::VendorDir;
@@ -140,7 +141,8 @@ impl Init {
         common::files::must_be_new("trust root", &dir.root_file(), existing)?;
         let passphrase = passphrase::find(self.place.passphrase_file.as_deref(), Typing::Twice)?;
         let firm = self.firm.map_or_else(random_firm, Ok)?;
-        let vendor = dir.create(&self.name, FirmCode(firm), &passphrase, existing)?;
+        let vendor =
+            dir.create(Cost::Recommended, &self.name, FirmCode(firm), &passphrase, existing)?;
         let made = Made {
             name: self.name,
             firm,

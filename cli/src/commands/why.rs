@@ -128,7 +128,7 @@ fn remedy(kind: &str, product: &str, refusal: &Failure) -> String {
                 "wait with --wait 5m; `trine products {product} --holders` shows who has the seats"
             );
         }
-        ("server", _) if Detail::BehindAgent.is_in(refusal.message()) => {
+        ("server", _) if refusal.has(Detail::BehindAgent) => {
             "the agent runs; check its settings and the network to its server"
         }
         ("server", "UNREACHABLE" | "NO_ANSWER" | "CONNECTION_LOST") => {
@@ -137,7 +137,7 @@ fn remedy(kind: &str, product: &str, refusal: &Failure) -> String {
         ("server", _) => "show this output to the license administrator",
         _ => "see `trine local status`",
     };
-    let specific = admin::hints::command(refusal.code(), refusal.message());
+    let specific = admin::hints::command(refusal);
     specific.filter(|_| kind != "borrowed").unwrap_or_else(|| remedy.to_owned())
 }
 

@@ -161,6 +161,16 @@ def test_spreadsheet_formats(cluster: Cluster, sheet: str, encoding: str) -> Non
     assert read == [("a", 1, "x,y"), ("b", 2, "")]
 
 
+@pytest.mark.parametrize(
+    ("text", "encoding"), [("Hélène Müller, 100 €", "cp1252"), ("ООО Ромашка", "cp1251")]
+)
+def test_a_sheet_in_a_windows_code_page_is_read(cluster: Cluster, text: str, encoding: str) -> None:
+    sheet = write(cluster, f"sep=;\r\nproduct;seats;text\r\na;1;{text}\r\n;;\r\n", encoding)
+    said = cluster.run(*words(cluster, sheet, "--from-scratch")).stderr
+    assert f"was read as windows-{encoding[2:]}" in said
+    assert json.loads(log(cluster).splitlines()[-1])["sold"]["text"] == text
+
+
 def test_bad_rows_are_all_named_and_nothing_is_issued(cluster: Cluster) -> None:
     def refused(sheet: str, *flags: object) -> str:
         return cluster.run(*words(cluster, write(cluster, sheet), *flags), code=2).stderr

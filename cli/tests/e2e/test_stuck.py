@@ -14,7 +14,7 @@ from test_serve import site, vendor_keys  # noqa: F401
 from conftest import eventually, read_json
 
 HANG = Path(__file__).parents[3] / "deploy/lab/hang.c"
-ALIVE = b"WATCHDOG_USEC=30000000\nWATCHDOG=1"
+ALIVE = b"WATCHDOG_USEC=30000000\nWATCHDOG=1\n"
 
 
 def full_pipe():

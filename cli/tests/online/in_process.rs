@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use devcluster::{DevCluster, Server};
-use node::clock::SystemClock;
-use node::config::Config;
-use node::entropy::Entropy;
-use node::host::Machine;
+use node::base::clock::SystemClock;
+use node::base::config::Config;
+use node::base::entropy::Entropy;
+use node::server::host::Machine;
 use rand::TryRng as _;
 
 use super::caller::PATIENCE;
@@ -29,7 +29,10 @@ pub(crate) async fn bring_up(cluster: &mut DevCluster) -> PathBuf {
         let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
         let machine = Machine { clock, entropy, reload: Arc::default() };
         tokio::spawn(async move {
-            eprintln!("{node} has ended: {:?}", node::host::run(config, machine, pending()).await);
+            eprintln!(
+                "{node} has ended: {:?}",
+                node::server::host::run(config, machine, Box::pin(pending())).await
+            );
         });
     }
     cluster.until_healthy(&Server::NODES, "/livez", PATIENCE).await.expect("live nodes");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use admin::connection::Connection;
 use devcluster::Server;
-use ledger::backup::Backup;
+use ledger::cluster::backup::Backup;
 use serde_json::Value;
 use trine_cli::sealed::Key;
 use wire::v1::BeginRestoreRequest;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use admin::connection::Connection;
+use admin::context::Purpose;
 use tokio::task::JoinHandle;
-use trine_cli::context::Purpose;
-use trine_cli::online::Connection;
 use trine_client::{CallError, Standing, Ticket};
 
 use crate::caller::eventually;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use trine_cli::devcluster::Server;
+use devcluster::Server;
 use trine_client::Endpoint;
 use wire::v1::NodeStatusReply;
 

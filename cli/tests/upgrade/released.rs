@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 
+use devcluster::Server;
 use ledger::level::HIGHEST;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use crate::caller::{Caller, PATIENCE, eventually};
 use crate::cluster::{Cluster, prepared_on, word};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use devcluster::Server;
 use ledger::level::{CHANGES, HIGHEST};
-use trine_cli::devcluster::Server;
 use trine_client::Endpoint;
 
 use crate::caller::{PATIENCE, eventually};

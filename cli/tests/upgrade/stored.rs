@@ -4,9 +4,9 @@
 use std::fs;
 
 use admin::health;
+use devcluster::Server;
 use ledger::level::HIGHEST;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use crate::caller::{Caller, PATIENCE, eventually};
 use crate::cluster::{Cluster, trine, word};

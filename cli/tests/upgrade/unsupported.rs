@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use devcluster::Server;
 use serde_json::Value;
-use trine_cli::devcluster::Server;
 
 use crate::caller::{Caller, eventually};
 use crate::cluster::{Cluster, trine, word};

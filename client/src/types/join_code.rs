@@ -33,7 +33,7 @@ impl Code {
     /// Parses a code. It tolerates the line breaks, quotes and leading words of a pasted email.
     pub fn parse(pasted: &str) -> Result<Self, Failure> {
         let read = || {
-            let text = input::to_plain(Some(pasted).filter(|it| it.len() <= BYTES_MAX)?.as_bytes());
+            let text = input::to_plain(Some(pasted).filter(|it| it.len() <= BYTES_MAX)?);
             let (before, digits) = text.rsplit_once('/')?;
             let hosts = before.split_whitespace().next_back()?.rsplit('/').next()?;
             let hosts =

@@ -72,7 +72,8 @@ impl Activate {
         agreed: Option<&str>,
     ) -> Result<Response, Failure> {
         let ca = Some(input::to_pem(self.ca.as_bytes())).filter(|_| !self.ca.is_empty());
-        let (portal, connection) = (Portal::new(&self.portal, ca.as_deref())?, &app.connection);
+        let (portal, connection) =
+            (Portal::new(&self.portal, ca.as_deref(), None)?, &app.connection);
         let root = activation::root(connection, &portal, agreed).await?;
         if root.is_new && agreed.is_none() {
             let trust = Trust {

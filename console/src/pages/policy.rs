@@ -106,7 +106,7 @@ pub(super) async fn review(
     let failed = |failure| Draft::failed(&form, &failure);
     let draft = Draft::from(&form);
     let source = draft.source.clone();
-    let parsed = compute(move || policy::parse_with_licenses(&source)).await.map_err(failed)?;
+    let parsed = compute(move || policy::parse(&source)).await.map_err(failed)?;
     let (parsed, licenses) = parsed.map_err(|problems| Draft { problems, ..Draft::from(&form) })?;
     let operator = app.connection.operator();
     let warnings = admin::policy::warnings(&operator, &parsed, &licenses);
@@ -201,7 +201,7 @@ impl Question {
         let ((pools, firm), policy) =
             (admin::policy::token_pools(licenses, &product), current.compile());
         let context = Context { vendor: vendor.or(firm), version, ..Context::default() };
-        Ok(policy::explain_in(&policy, &who, &product.bare(), context)
+        Ok(policy::explain(&policy, &who, &product.bare(), context)
             .in_pools(&policy, &who, &pools, context)
             .on_licenses(&policy, &who, &product, &paying))
     }

@@ -127,7 +127,7 @@ pub async fn redeem(
         let checked = operator.check_license(GetInstallableRequest { terms, root }).await;
         checked.map_err(|error| failed(error).during("the ticket was not redeemed"))?;
     }
-    let File(file) = portal.activate_all(&activate, &root.fingerprint).await?.license;
+    let File(file) = portal.activate(&activate, &root.fingerprint).await?.license;
     let files = bundle::split(&file).map_err(|why| portal.invalid_reply(why))?;
     let packages: Result<Vec<_>, _> = files.iter().map(|file| Package::decode(file)).collect();
     let packages = packages.map_err(|why| portal.invalid_reply(why))?;

@@ -6,9 +6,7 @@ use std::time::Duration;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::enrollment::EnrollmentRequest;
-use pki::{
-    Authority, ContainerSubject, Identity, Issued, Profile, Restricted, Role, UnixTime, Validity,
-};
+use pki::{Authority, ContainerSubject, Identity, Issued, Profile, Role, UnixTime, Validity};
 
 use crate::certificates::PemFile;
 use crate::world::World;
@@ -30,8 +28,8 @@ impl ClientRole {
     pub fn identity(self, name: &str) -> Result<Identity, Failure> {
         match self {
             Self::Application => Identity::new(Role::Application, name),
-            Self::Viewer => Identity::restricted(Restricted::Viewer, name),
-            Self::Backup => Identity::restricted(Restricted::Backup, name),
+            Self::Viewer => Identity::new(Role::Viewer, name),
+            Self::Backup => Identity::new(Role::Backup, name),
         }
         .map_err(Failure::usage)
     }

@@ -158,7 +158,9 @@ impl Connection {
     pub fn failed(&self, error: &CallError) -> Failure {
         let what = error.failure();
         let failure = match error {
-            CallError::Unknown(_) => translate(what.outcome, what.reason, error),
+            CallError::Unknown(_) => {
+                translate(what.outcome, what.reason, error).with_details_of(&what.message)
+            }
             CallError::Refused(_) | CallError::NotDone(_) => {
                 translate(what.outcome, what.reason, &what.message)
             }
@@ -182,7 +184,7 @@ impl Connection {
                 translate(what.outcome, reason, &what.message)
             }
             AcquireError::Unknown { lease, withdrawn, failure: what } => {
-                let failure = translate(what.outcome, reason, error);
+                let failure = translate(what.outcome, reason, error).with_details_of(&what.message);
                 if !withdrawn {
                     return failure.next(format!(
                         "cancel it with `trine release {lease}`; a request with --not-after and without --wait can also be retried unchanged"
@@ -210,7 +212,7 @@ impl Connection {
             Some(Code::LicenseSuspended | Code::LicenseRevoked)
         );
         match reason {
-            _ if Detail::BehindAgent.is_in(failure.message()) => {
+            _ if failure.has(Detail::BehindAgent) => {
                 failure.next("the agent runs; `trine why PRODUCT` shows what its sources answer")
             }
             Reason::Unreachable if self.client.each_server().len() > 1 => {

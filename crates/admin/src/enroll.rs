@@ -24,7 +24,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 
 /// A node with a valid container certificate.
 #[derive(Debug, Clone, Serialize)]
-#[non_exhaustive]
 pub struct Enrolled {
     /// The node's id.
     pub node: u64,

@@ -7,7 +7,7 @@ use common::failure::Failure;
 
 /// `failure` with the command for its code, unless it has a next step or names a command.
 pub(crate) fn with_command(failure: Failure) -> Failure {
-    match command(failure.code(), failure.message()) {
+    match command(&failure) {
         Some(command) if !failure.has_next() && !failure.message().contains("`trine ") => {
             failure.next(command)
         }
@@ -15,22 +15,23 @@ pub(crate) fn with_command(failure: Failure) -> Failure {
     }
 }
 
-/// What a user of `trine` does about a failure with this code and message.
-pub fn command(code: &str, message: &str) -> Option<String> {
-    let is_local = Detail::NodeLocked.is_in(message);
+/// What a user of `trine` does about a failure.
+pub fn command(failure: &Failure) -> Option<String> {
+    let (code, message) = (failure.code(), failure.message());
+    let is_local = failure.has(Detail::NodeLocked);
     // Where these codes are reasons, the message has no tag.
     let is_from_portal = matches!(
         Code::find("PORTAL_REFUSED", message),
         Some(Code::HostingMismatch | Code::TooManyDevices)
     );
     let hint = match code {
-        "UNKNOWN_PRODUCT" | "PROOF_REFUSED" if Detail::OtherRoot.is_in(message) => {
+        "UNKNOWN_PRODUCT" | "PROOF_REFUSED" if failure.has(Detail::OtherRoot) => {
             "check that --vendor-root is the root of the vendor that issued the license"
         }
-        "UNTRUSTED" if Detail::CertificateDate.is_in(message) => {
+        "UNTRUSTED" if failure.has(Detail::CertificateDate) => {
             "check this machine's date and time first"
         }
-        "UNREACHABLE" if Detail::DnsTimeout.is_in(message) => {
+        "UNREACHABLE" if failure.has(Detail::DnsTimeout) => {
             "check this machine's name server, or name the server by its IP address"
         }
         "LICENSE_EXPIRED"

@@ -18,7 +18,6 @@ use crate::validity;
 
 /// The policy in force. It is empty, at revision 0, if none was ever applied.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Current {
     /// Counts changes, including LDAP syncs.
     pub revision: u64,
@@ -37,18 +36,17 @@ pub struct Current {
 impl Current {
     /// Prepares it for evaluation.
     pub fn compile(&self) -> Compiled {
-        Compiled::with_licenses(Arc::new(self.policy.clone()), self.licenses.clone())
+        Compiled::new(Arc::new(self.policy.clone()), self.licenses.clone())
     }
 }
 
 /// Fetches the policy in force.
 pub async fn current(operator: &Operator) -> Result<Current, Failure> {
     let reply = operator.get_policy().await.map_err(unread)?;
-    let (mut policy, licenses) =
-        policy::parse_with_licenses(&reply.source).map_err(|problems| {
-            Failure::failed(format!("this build cannot read the cluster's policy: {}", problems[0]))
-                .next("use the same version of trine as the nodes")
-        })?;
+    let (mut policy, licenses) = policy::parse(&reply.source).map_err(|problems| {
+        Failure::failed(format!("this build cannot read the cluster's policy: {}", problems[0]))
+            .next("use the same version of trine as the nodes")
+    })?;
     let stale = reply.directory.iter().filter(|it| it.stale).map(|it| it.ldap.clone()).collect();
     policy.directory = reply.directory.into_iter().map(|it| (it.ldap, it.users)).collect();
     let (revision, applied_by, applied_ms) = (reply.revision, reply.applied_by, reply.applied_ms);

@@ -121,7 +121,7 @@ pub async fn sync_all(
     let mut all = None::<Outcome>;
     for (url, ca) in BTreeSet::from_iter(recorded) {
         let synced = async {
-            let portal = Portal::new(&url, Some(ca.as_str()).filter(|it| !it.is_empty()))?;
+            let portal = Portal::new(&url, Some(ca.as_str()).filter(|it| !it.is_empty()), None)?;
             sync(call, connection, &portal, allowed).await
         };
         let failed = |failure| Outcome { failure: Some(failure), ..Outcome::default() };
@@ -171,7 +171,7 @@ async fn round(
     };
     let containers = status.nodes.into_iter().map(|node| node.container).collect();
     let contact = Contact { cluster: status.cluster_id, containers, request };
-    let page = portal.sync_under(&contact, &root.fingerprint).await?;
+    let page = portal.sync(&contact, &root.fingerprint).await?;
     let offers: BTreeMap<_, _> = page.licenses.iter().map(|it| (&it.license, it)).collect();
     let mut installed = validity::fetch(&connection.operator()).await.map_err(unread)?;
     let mut signer = Signer::new(connection);

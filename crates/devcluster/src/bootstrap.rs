@@ -12,7 +12,7 @@ use license::keyfile::Cost;
 use license::product::{FirmCode, LicenseId, LicenseSerial, ProductCode, ProductName};
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
-use node::config::Config;
+use node::base::config::Config;
 use node::enrollment;
 use tokio::time::{Instant, sleep};
 use trine_client::{CallError, Endpoint, Reason};
@@ -136,7 +136,7 @@ impl DevCluster {
         let connection = &self.operate().await?;
         let request = Self::request(connection).await?;
         let dir = VendorDir::new(self.layout().vendor());
-        let (vendor, entries) = (dir.open(PASSPHRASE)?, dir.entries()?);
+        let (vendor, entries) = (dir.open(PASSPHRASE)?, dir.log()?);
         let sign = |(product, number): (&String, u32)| -> Result<_, Failure> {
             let pool = ProductName::parse_pool(product)?;
             let name = pool.bare();
@@ -180,7 +180,7 @@ impl DevCluster {
         let dir = VendorDir::new(self.layout().dir().join("self-issued"));
         if !dir.root_file().exists() {
             let firm = FirmCode(FIRM.0 + 1);
-            dir.create_at(Cost::Minimal, "The customer", firm, PASSPHRASE, Existing::Replace)?;
+            dir.create(Cost::Minimal, "The customer", firm, PASSPHRASE, Existing::Replace)?;
         }
         let connection = self.operate().await?;
         Self::trust(&connection, &dir).await?;
@@ -239,7 +239,7 @@ impl DevCluster {
             .map_err(|why| Failure::refused("REQUEST_REFUSED", why))?;
         let vendor = dir.open(PASSPHRASE)?;
         let name = ProductName::parse(product)?;
-        let entries = dir.entries()?;
+        let entries = dir.log()?;
         let license = directory::license_id(
             vendor.certificate().firm(),
             directory::product_code(&entries, &name),

@@ -402,7 +402,8 @@ mod tests {
         };
         for number in 1..=3 {
             let config = node_config(number, &made);
-            let config = node::config::Config::parse(&config, Path::new("/dev/null/node.toml"));
+            let config =
+                node::base::config::Config::parse(&config, Path::new("/dev/null/node.toml"));
             assert_eq!(config.expect("a node's configuration").id.0, u64::from(number));
         }
         for number in 1..=2 {

@@ -477,7 +477,7 @@ fn make_vendor(layout: &Layout) -> Result<(), Failure> {
     if vendor.root_file().exists() {
         return Ok(());
     }
-    vendor.create_at(Cost::Minimal, VENDOR, FIRM, PASSPHRASE, Existing::Replace).map(drop)
+    vendor.create(Cost::Minimal, VENDOR, FIRM, PASSPHRASE, Existing::Replace).map(drop)
 }
 
 /// A name may hold dots, so the ending is added and replaces nothing.

@@ -32,7 +32,6 @@ const SPREADSHEET_DIGITS: usize = 15;
 
 /// The ids of a CSV file.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct IdList {
     /// Each id once, in file order.
     pub ids: Vec<DeviceId>,

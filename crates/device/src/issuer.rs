@@ -47,7 +47,6 @@ enum Source {
 
 /// One device's license.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Issued {
     /// The raw license.
     pub license: Vec<u8>,

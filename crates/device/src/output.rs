@@ -25,7 +25,6 @@ pub struct Writer<'a> {
 
 /// What a list of ids costs.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Totals {
     /// Ids that are counted.
     pub new: usize,

@@ -96,7 +96,9 @@ mod tests {
         let text = "name = \"Büro 🔑\"\r\n";
         let marked = format!("{BOM}{text}");
         let wide = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
-        for saved in [wide(u16::to_le_bytes), wide(u16::to_be_bytes), Vec::from(&*marked), text.into()] {
+        for saved in
+            [wide(u16::to_le_bytes), wide(u16::to_be_bytes), Vec::from(&*marked), text.into()]
+        {
             assert_eq!(to_utf8(&saved), text.as_bytes());
         }
     }

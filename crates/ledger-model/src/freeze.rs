@@ -11,7 +11,6 @@ const TOKENS_PER_EPOCH: u64 = 1 << 20;
 
 /// The state of a requesting program after a restore. Earlier variants go first in the queue.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Rank {
     /// The program still runs on a lease that the backup lacks.
     Running,

@@ -146,7 +146,7 @@ impl Destinations {
             _ => {
                 let (body, now) =
                     (message.json(&self.site, self.format).to_string(), call.world.wall_time());
-                webhook::post_and_quote(
+                webhook::post(
                     &self.webhook,
                     &self.secrets,
                     (&message.id, now.0 / 1_000),

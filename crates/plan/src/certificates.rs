@@ -17,7 +17,6 @@ pub(crate) const BOTH_CAS: &str = "both-cas.crt";
 
 /// A certificate that an external CA has yet to sign.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Request {
     /// The signing request, PKCS#10.
     pub request: PathBuf,
@@ -268,7 +267,9 @@ impl Certificates {
             if role == Role::Peer || known.iter().any(|it| it.certificate == filed.certificate) {
                 continue;
             }
-            let is_in_use = role == Role::Application && !filed.superseded && !filed.revoked;
+            let is_in_use = matches!(role, Role::Application | Role::Viewer | Role::Backup)
+                && !filed.superseded
+                && !filed.revoked;
             if is_in_use && !self.path(&filed.name, "pem").exists() {
                 copy(&filed.name, "key")?;
                 copy(&filed.name, "pem")?;

@@ -26,7 +26,6 @@ const SCRAPE_TARGETS: &str = "prometheus-targets.json";
 
 /// What was written. While there are `requests`, nothing else is.
 #[derive(Debug, Default, Serialize)]
-#[non_exhaustive]
 pub struct Planned {
     /// What an external CA has yet to sign.
     pub requests: Vec<Request>,
@@ -52,7 +51,6 @@ pub struct Planned {
 
 /// A bundle and its destination.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct PlannedHost {
     /// Such as `node-1`.
     pub server: String,

@@ -22,7 +22,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// What came of asking the cluster.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Followed {
     /// Whether it is formed and has answered.
     pub is_up: bool,
@@ -32,7 +31,6 @@ pub struct Followed {
 
 /// A formed cluster that answers.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Live {
     /// As the plan's operator.
     pub connection: Connection,

@@ -34,7 +34,6 @@ pub struct Forming<'a> {
 
 /// A formed cluster.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Formed {
     /// 32 hexadecimal digits.
     pub cluster: String,

@@ -68,7 +68,6 @@ impl Origin {
 
 /// What `trine cluster grow` needs from a plan.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PlannedGrowth {
     /// The server.
     pub origin: Origin,
@@ -80,7 +79,6 @@ pub struct PlannedGrowth {
 
 /// A planned node and its listeners.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PlannedNode {
     /// Its id.
     pub id: u64,

@@ -33,7 +33,6 @@ pub struct Installer {
 
 /// What an installation did.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Installed {
     /// Such as `node-1`.
     pub server: String,

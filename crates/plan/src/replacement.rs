@@ -13,7 +13,6 @@ use crate::history::{Joining, Retired};
 use crate::spec::{Host, Port};
 
 /// A replacement that fits the plan and the cluster's members.
-#[non_exhaustive]
 pub struct Replacement<'a> {
     /// The new node.
     pub node: PlannedNode,

@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use common::failure::Failure;
-use ledger::charter::Charter;
+use ledger::cluster::membership::Charter;
 use license::product::{NodeId, WallTime};
 use pki::Ca;
 use serde::{Deserialize, Serialize};

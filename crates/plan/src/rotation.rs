@@ -26,7 +26,6 @@ const APPLY_MAX: Duration = Duration::from_secs(15);
 
 /// Where the new CA comes from.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub enum NewCa<'a> {
     /// Trine creates it, unless a rotation has just finished and `again` is false.
     Own {

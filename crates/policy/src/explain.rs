@@ -12,7 +12,6 @@ const NAMED_MAX: usize = 5;
 
 /// What a policy says about one requester and product, whatever the seats in use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Explanation {
     /// Whether the requester may take a seat.
     pub allowed: bool,
@@ -51,9 +50,8 @@ impl Explanation {
     ) -> Self {
         let (mut refusals, mut lends) = (Vec::new(), pools.is_empty());
         for pool in pools {
-            let [decision, borrow] = [false, true].map(|borrowed| {
-                policy.decide_among(who, pool, Context { borrowed, ..context }, true)
-            });
+            let [decision, borrow] = [false, true]
+                .map(|borrowed| policy.decide_in(who, pool, Context { borrowed, ..context }, true));
             self.rules
                 .extend(borrow.rules.iter().map(|id| describe(policy.policy(), policy.rule(*id))));
             refusals.extend(policy.check(&decision, pool, None).err());
@@ -122,7 +120,7 @@ pub fn explain(
     context: Context,
 ) -> Explanation {
     let [decision, borrow] = [false, true]
-        .map(|borrowed| policy.decide_in(who, product, Context { borrowed, ..context }));
+        .map(|borrowed| policy.decide_in(who, product, Context { borrowed, ..context }, false));
     let rules = || borrow.rules.iter().map(|id| policy.rule(*id));
     let refusal = policy.check(&decision, product, None).err().or_else(|| {
         let zero = decision.maximums.iter().find(|maximum| maximum.seats == 0)?;

@@ -53,7 +53,6 @@ pub enum Format {
 
 /// A converted options file.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Import {
     /// The result. Its source repeats the notes as comments.
     pub policy: Policy,
@@ -65,7 +64,6 @@ pub struct Import {
 
 /// A directive that was not carried over exactly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Note {
     /// The name of the options file.
     pub file: String,

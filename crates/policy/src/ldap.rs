@@ -68,7 +68,6 @@ pub struct Directory {
 
 /// What the directory says about some groups.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Answer {
     /// Each group's members, including disabled accounts, or why it could not be read.
     pub groups: BTreeMap<String, Result<Membership, Error>>,
@@ -78,7 +77,6 @@ pub struct Answer {
 
 /// The members of one group and its nested groups.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Membership {
     /// Login names.
     pub users: BTreeSet<String>,
@@ -88,7 +86,6 @@ pub struct Membership {
 
 /// Why the directory or a group could not be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum Error {
     /// A setting is wrong, so a retry cannot help.
     #[error("{0}")]

@@ -18,7 +18,6 @@ use crate::scan::{Moment, Reader, is_shortage, label, scan};
 
 /// A lease that was held in the period, or a request that was denied in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Access {
     /// The product.
     pub product: ProductName,

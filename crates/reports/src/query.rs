@@ -11,7 +11,6 @@ use license::product::{ProductName, WallTime};
 
 /// The period, filters and settings of a report.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Query {
     /// The start of the period; `None` for the start of the history.
     pub from: Option<WallTime>,

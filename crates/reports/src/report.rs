@@ -7,7 +7,6 @@ use serde::Serialize;
 
 /// All figures of one period.
 #[derive(Debug, Clone, Default, Serialize)]
-#[non_exhaustive]
 pub struct Report {
     /// The first date in the period that the history covers.
     pub from_ms: Option<i64>,
@@ -44,7 +43,6 @@ pub struct Report {
 
 /// One product's use.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Product {
     /// Its name.
     pub product: String,
@@ -124,7 +122,6 @@ pub struct Product {
 
 /// Seats in use in one hour of the week.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Cell {
     /// The mean over the time that the cluster ran.
     pub mean: f64,
@@ -134,7 +131,6 @@ pub struct Cell {
 
 /// Seats in use in one step of a timeline.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Point {
     /// The start of the step.
     pub at_ms: i64,
@@ -148,7 +144,6 @@ pub struct Point {
 
 /// The use of one product by a user, group, project or machine, or in a month.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-#[non_exhaustive]
 pub struct Consumer {
     /// The product.
     pub product: String,

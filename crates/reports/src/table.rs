@@ -13,7 +13,6 @@ pub const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"
 
 /// What a table has a row for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum View {
     /// Each product.
     Product,
@@ -64,7 +63,6 @@ impl FromStr for View {
 
 /// One view, as text that is not escaped.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Table {
     /// The header.
     pub columns: Vec<&'static str>,

@@ -67,7 +67,6 @@ pub trait Backend: Send + Sync + 'static {
 
 /// A request for seats.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SeatOrder {
     /// Identifies retries of this request.
     pub key: Option<IdempotencyKey>,

@@ -164,7 +164,6 @@ pub(crate) struct Consumed {
 
 /// The licensed products.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Products {
     /// Sorted by name.
     pub products: Vec<Product>,
@@ -172,7 +171,6 @@ pub struct Products {
 
 /// The sum of one product's licenses.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Product {
     /// The name in lower case.
     pub name: String,
@@ -227,7 +225,6 @@ pub struct Product {
 
 /// Seats that end, and that no installed renewal or successor replaces.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct SeatLoss {
     /// When they end.
     #[schema(format = DateTime)]
@@ -271,7 +268,6 @@ impl From<Vec<v2::Product>> for Products {
 
 /// Who holds a product's seats.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Holders {
     /// The oldest 1,000 leases, oldest first.
     pub holders: Vec<Holder>,
@@ -281,7 +277,6 @@ pub struct Holders {
 
 /// One lease. Names that are unknown are empty.
 #[derive(Debug, Serialize, ToSchema)]
-#[non_exhaustive]
 pub struct Holder {
     /// Its user.
     pub user: String,

@@ -121,7 +121,6 @@ struct UsageRequest {
 /// A field that is absent, null, empty or 0 matches everything.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct UsageFilter {
     /// The first second, in UTC.
     #[schema(example = "2026-11-01T00:00:00")]
@@ -256,7 +255,6 @@ pub struct ProductUsage {
 /// What to sum, and for which period.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SeatUsageRequest {
     /// `project`, `machine`, `month`, `user` or `product`.
     #[schema(example = "project")]

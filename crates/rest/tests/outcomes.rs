@@ -209,7 +209,11 @@ fn with_terms(change: fn(&mut Terms)) -> Cluster {
 fn with_rule(effect: Effect, user: &str) -> Cluster {
     let mut rule = Rule::new(1, effect);
     (rule.products, rule.members.users) = (vec![product("cad")], [user.to_owned()].into());
-    let commands = Policy { rules: vec![rule], ..Policy::default() }.commands(0, &subject("ops"));
+    let commands = Policy { rules: vec![rule], ..Policy::default() }.commands(
+        &Default::default(),
+        0,
+        &subject("ops"),
+    );
     with(with_terms(|_| {}), |cluster| {
         for command in commands {
             cluster.apply(command).unwrap();

@@ -40,7 +40,6 @@ pub struct Token {
 
 /// Why a token is refused. A later variant means that it passed more checks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-#[non_exhaustive]
 pub enum Rejection {
     /// Not a JWT with the claims that Kubernetes sets.
     #[error("the token is not a projected ServiceAccount token; use a serviceAccountToken volume")]

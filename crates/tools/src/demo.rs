@@ -296,7 +296,7 @@ impl Story<'_> {
         self.say("node-1's share was withdrawn: two live, and the license serves");
         self.withdraw(&connection, &license.id, 2).await?;
         let refusal = match crowd.take_one().await {
-            Err(AcquireError::Refused(why)) => Some(why.message),
+            Err(AcquireError::Refused(why)) => Some(why.text()),
             Err(error) => return Err(Failure::failed(error)),
             Ok(_) => None,
         };

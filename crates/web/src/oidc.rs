@@ -71,7 +71,6 @@ pub struct OidcConfig {
 }
 
 /// A person who signed in at the provider and has a role.
-#[non_exhaustive]
 pub struct Identity {
     /// With `subject`, the only identifier that is unique and never changes.
     pub issuer: String,

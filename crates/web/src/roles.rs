@@ -8,7 +8,6 @@ pub(crate) type Claims = Map<String, Value>;
 
 /// What a person may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// May read every page.
     Viewer,

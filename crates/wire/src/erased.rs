@@ -84,7 +84,9 @@ impl ErasedCodec {
             encode: |message, buffer| {
                 codec::Codec::<T, U>::default().encoder().encode(restore(message), buffer)
             },
-            decode: |buffer| Ok(codec::Codec::<T, U>::default().decoder().decode(buffer)?.map(erase)),
+            decode: |buffer| {
+                Ok(codec::Codec::<T, U>::default().decoder().decode(buffer)?.map(erase))
+            },
         }
     }
 }

@@ -229,13 +229,13 @@ def old_release(kubernetes):
 class TestEarlierRelease:
     def test_the_seat_survives_helm_upgrade(self, old_release):
         release = old_release
-        with release.rolling("LEVEL_CAN_RISE"):
+        with release.rolling():
             old = release.version
             release.upgrade(f"--set=agent.imageTag={old},applications.cad.image=trine:{old}")
         images = {it["spec"]["containers"][0]["image"] for it in release.nodes()}
         assert images == {f"trine:{version(release.site, TRINE)}"}
         release.trine("cluster", "upgrade")
-        assert release.trine("cluster", "status")["cluster"]["level"] >= 5
+        assert release.trine("cluster", "status")["cluster"]["level"] >= 6
         release.assert_undisturbed()
 
     def test_a_scheduled_backup_restores_on_new_volumes(self, old_release):

@@ -32,7 +32,7 @@ use license::account::AccountName;
 use license::package::Package;
 use license::product::{LicenseId, NodeId};
 use license::reset::ClockReset;
-use pki::{Identity, Restricted};
+use pki::Identity;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use wire::v1;
@@ -159,12 +159,14 @@ impl Cluster {
                 AccountName::parse(account).and_then(|it| Subject::in_account(&it, user, device));
             return self.parsed(subject.map_err(convert::name));
         }
-        let parts = name.split_once('/');
-        let identity = match parts.and_then(|(role, name)| Some((Restricted::parse(role)?, name))) {
+        let restricted = name
+            .split_once('/')
+            .and_then(|(role, name)| Some((pki::Role::parse_restricted(role)?, name)));
+        let identity = match restricted {
             Some((role, name)) => {
                 // An older node would treat the token's holder as an application.
                 self.require_level_three()?;
-                Identity::restricted(role, name)
+                Identity::new(role, name)
             }
             None => Identity::new(pki::Role::Application, name),
         };

@@ -468,7 +468,7 @@ pub(super) fn wrong_role(role: Role, call: &str) -> ApiError {
 }
 
 /// Returns the error for a call that a viewer or backup credential may not make.
-pub(super) fn restricted(role: pki::Restricted, call: &str) -> ApiError {
+pub(super) fn restricted(role: pki::Role, call: &str) -> ApiError {
     let message = format!("a {} credential may not call {call}", role.as_str());
     ApiError::new((Code::PermissionDenied, "WRONG_ROLE"), message, NOT_DONE, [])
 }

@@ -197,7 +197,7 @@ async fn from_grpc(response: Response, output: MessageDescriptor) -> Result<Resp
 fn error_response(status: &Status) -> Response {
     let mut fields = Map::new();
     fields.insert("code".to_owned(), code_name(status.code()).to_ascii_lowercase().into());
-    fields.insert("message".to_owned(), status.message().into());
+    fields.insert("message".to_owned(), common::detail::remove_tags(status.message()).into());
     if let Some(info) = status.get_error_details().error_info() {
         fields.insert("reason".to_owned(), info.reason.clone().into());
         let metadata = info.metadata.iter().map(|(key, value)| (key.clone(), value.clone().into()));

@@ -145,7 +145,7 @@ impl Usage {
             || self.service.peek(|ledger| ledger.policy().policy().time_zone().map(str::to_owned));
         if let Some(zone) = request.time_zone.or_else(site) {
             query.zone =
-                reports::time_zone(&zone).map_err(|why| Problem::invalid("timeZone", why))?;
+                common::dates::time_zone(&zone).map_err(|why| Problem::invalid("timeZone", why))?;
         }
         if let Some(months) = request.month {
             let months = months.parse::<Months>().map_err(|why| Problem::invalid("month", why))?;

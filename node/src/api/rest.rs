@@ -10,9 +10,7 @@ use std::time::Duration;
 use http::Extensions;
 use ledger::Ledger;
 use ledger::level::Level;
-use rest::{
-    Backend, Consume, IdempotencyKey, Labels, Lease, Problem, Release, Renew, Renewal, SeatOrder,
-};
+use rest::{Backend, Consume, IdempotencyKey, Lease, Problem, Release, Renew, Renewal, SeatOrder};
 use tonic::Status;
 use tonic_types::StatusExt as _;
 use wire::seats::NOT_AFTER_AHEAD_MS;
@@ -40,23 +38,19 @@ impl Backend for Rest {
         self.service().peek(|ledger| ledger.maintenance_ms() > 0)
     }
 
-    async fn acquire_seats(
-        &self,
-        context: &Extensions,
-        order: SeatOrder,
-    ) -> Result<Vec<(Lease, Labels)>, Problem> {
+    async fn acquire(&self, context: &Extensions, order: SeatOrder) -> Result<Vec<Lease>, Problem> {
         acquire::acquire(self, context, &order).await
     }
 
     async fn renew(&self, context: &Extensions, request: Renew) -> Result<Renewal, Problem> {
-        let Renew { id, nonce, hold_ended } = request;
+        let Renew { id, nonce, hold_ended, proof_format, idle_ms, may_extend } = request;
         let request = v1::RenewRequest { lease: id_bytes(id.lease), token: id.token, hold_ended };
         let request = v2::RenewRequest {
             request: Some(request),
             nonce: nonce.map(Vec::from).unwrap_or_default(),
-            proof_format: rest::ProofFormat::of(context),
-            idle_ms: rest::Idle::millis(context),
-            may_extend: rest::MayExtend::is_in(context),
+            proof_format,
+            idle_ms,
+            may_extend,
             ..Default::default()
         };
         let reply = self.seats.renew(self.origin(context)?.caller, request).await;
@@ -91,7 +85,7 @@ impl Backend for Rest {
             requester: Some(requester(request.user.as_deref(), request.machine.as_deref())),
             product: request.product,
             units: request.units,
-            project: rest::Project::of(context),
+            project: request.project,
             not_after_ms: self.service().cluster_time().0 + NOT_AFTER_AHEAD_MS,
             ..Default::default()
         };

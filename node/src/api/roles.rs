@@ -1,7 +1,5 @@
 //! The access control tables: which roles may make each call, and each call's request size limit.
 
-use pki::Restricted;
-
 use super::cluster::{enroll, recovery};
 use super::diagnostics;
 use crate::net::identity::Role;
@@ -305,10 +303,10 @@ impl Call {
     }
 
     /// Returns whether a restricted role may make the call.
-    pub(super) fn is_open_to(&self, role: Restricted) -> bool {
+    pub(super) fn is_open_to(&self, role: pki::Role) -> bool {
         self.is_among(match role {
-            Restricted::Viewer => VIEWER_CALLS,
-            Restricted::Backup => BACKUP_CALLS,
+            pki::Role::Viewer => VIEWER_CALLS,
+            pki::Role::Backup => BACKUP_CALLS,
             _ => &[],
         })
     }

@@ -50,7 +50,7 @@ async fn fetch<A: Answer>(
     nodes: impl Fn() -> Vec<u64>,
     ask: impl Fn(u64, HistoryRequest) -> A,
 ) {
-    let mut pause = PAUSE;
+    let mut failures = 0_u32;
     while history.missing().is_some() {
         let mut made_progress = false;
         for peer in nodes() {
@@ -63,10 +63,10 @@ async fn fetch<A: Answer>(
             }
         }
         if made_progress {
-            pause = PAUSE;
+            failures = 0;
         } else {
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            tokio::time::sleep(common::backoff::exponential(PAUSE, PAUSE_MAX, failures)).await;
+            failures = failures.saturating_add(1);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use common::detail::Detail;
 use ledger::Ledger;
-use ledger::charter::Replacement;
+use ledger::cluster::membership::Replacement;
 use ledger::command::{
     AbandonReplacement, BeginReplacement, Command, FinishReplacement, Member, Outcome, Refusal,
 };

@@ -97,19 +97,20 @@ pub(crate) async fn sign_own_terms(shares: Shares, service: Service) {
 /// A share that could not be proved, and when to try again.
 struct Refused {
     reason: String,
-    backoff: Duration,
+    failures: u32,
     retry_at: Instant,
 }
 
 impl Refused {
     fn new() -> Self {
-        Self { reason: String::new(), backoff: RETRY_MIN, retry_at: Instant::now() }
+        Self { reason: String::new(), failures: 0, retry_at: Instant::now() }
     }
 
     /// Records a failure and backs off. Logs the reason when it changes.
     fn record_failure(&mut self, need: AttestationNeed, reason: String) {
-        self.retry_at = Instant::now() + self.backoff;
-        self.backoff = (self.backoff * 2).min(RETRY_MAX);
+        self.retry_at =
+            Instant::now() + common::backoff::exponential(RETRY_MIN, RETRY_MAX, self.failures);
+        self.failures = self.failures.saturating_add(1);
         if self.reason != reason {
             tracing::error!(
                 license = %need.license,

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use ledger::name::Subject;
 use license::product::InvalidName;
-use pki::{Fingerprint, Restricted};
+use pki::Fingerprint;
 use sha2::{Digest, Sha256};
 
 /// The remote end of a connection, as the listener identified it. It is in the extensions of
@@ -39,8 +39,8 @@ pub struct Caller {
 
 impl Caller {
     /// Returns the restricted role that the subject names, whether by certificate or by token.
-    pub(crate) fn restriction(&self) -> Option<Restricted> {
-        Restricted::parse(self.subject.as_str().split_once(':')?.0)
+    pub(crate) fn restriction(&self) -> Option<pki::Role> {
+        pki::Role::parse_restricted(self.subject.as_str().split_once(':')?.0)
     }
 
     /// Returns whether the caller has no credential and was admitted by its address.
@@ -50,7 +50,7 @@ impl Caller {
 
     /// Returns whether the caller's listings cover every account.
     pub(crate) fn sees_all_accounts(&self) -> bool {
-        self.role == Role::Operator || self.restriction() == Some(Restricted::Viewer)
+        self.role == Role::Operator || self.restriction() == Some(pki::Role::Viewer)
     }
 }
 
@@ -116,7 +116,9 @@ pub(crate) fn application_name(subject: &Subject) -> &str {
 /// Returns the name of a subject's tokens: an application's name, `viewer/NAME` or `backup/NAME`.
 pub(crate) fn token_name(subject: &Subject) -> String {
     match subject.as_str().split_once(':') {
-        Some((role, name)) if Restricted::parse(role).is_some() => format!("{role}/{name}"),
+        Some((role, name)) if pki::Role::parse_restricted(role).is_some() => {
+            format!("{role}/{name}")
+        }
         _ => application_name(subject).to_owned(),
     }
 }
@@ -157,7 +159,7 @@ pub fn caller_of(
 ) -> Result<Caller, NoCaller> {
     if let Some(identity) = &peer.identity {
         let role = match identity.role() {
-            pki::Role::Application => Role::Application,
+            pki::Role::Application | pki::Role::Viewer | pki::Role::Backup => Role::Application,
             pki::Role::Operator => Role::Operator,
             pki::Role::Peer => return Err(NoCaller::Node(identity.clone())),
         };

@@ -49,7 +49,7 @@ pub(crate) async fn run(handshakes: PeerHandshakes, peers: Peers, fencing: Fenci
 
 /// Sends hello requests to one peer until it gives a final answer or is no longer a member.
 async fn send_hellos(peer: u64, handshakes: PeerHandshakes, peers: Peers, fencing: Fencing) {
-    let mut backoff = RETRY_MIN;
+    let mut failures = 0_u32;
     let mut last_logged = String::new();
     loop {
         let Some(mut client) = peers.calls(peer) else {
@@ -95,12 +95,12 @@ async fn send_hellos(peer: u64, handshakes: PeerHandshakes, peers: Peers, fencin
             handshakes.stop_waiting_for(peer);
         }
         // Until the node is cleared, this explains to the operator why it is waiting.
-        if rejection != last_logged && backoff > RETRY_MIN && !fencing.is_cleared() {
+        if rejection != last_logged && failures > 0 && !fencing.is_cleared() {
             tracing::info!(peer, reason = rejection, "a peer has not answered yet");
             last_logged = rejection;
         }
-        tokio::time::sleep(backoff).await;
-        backoff = (backoff * 2).min(RETRY_MAX);
+        tokio::time::sleep(common::backoff::exponential(RETRY_MIN, RETRY_MAX, failures)).await;
+        failures = failures.saturating_add(1);
     }
 }
 

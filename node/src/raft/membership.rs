@@ -3,7 +3,7 @@
 //! The ledger's `Charter` lists the members, and Raft's membership has their addresses. The
 //! configuration supplies both until the cluster is formed, or while a new node catches up.
 
-use ledger::charter::{Charter, Departure};
+use ledger::cluster::membership::{Charter, Departure};
 use license::product::NodeId;
 use openraft::async_runtime::WatchReceiver as _;
 use tonic::Status;

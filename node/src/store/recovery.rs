@@ -2,6 +2,8 @@
 //!
 //! Only the configuration chooses these keys, so a caller cannot obtain a share by supplying a key.
 
+#![expect(deprecated, reason = "backup keys are X25519 keys")]
+
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 

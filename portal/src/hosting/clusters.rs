@@ -211,7 +211,7 @@ fn read_credentials(File(file): &File, now: WallTime) -> Result<(CredentialsFile
         .and_then(|credentials| credentials.check(now).map(|()| credentials))
         .map_err(|why| why.to_string())?;
     let identity = credentials.identity();
-    if identity.role() != Role::Operator || identity.restriction().is_some() {
+    if identity.role() != Role::Operator {
         return Err("Use a certificate from `trine pki issue operator portal`.".into());
     }
     Ok((file, certificate_end(&credentials)))

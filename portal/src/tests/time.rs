@@ -70,7 +70,7 @@ pub(super) fn parse_day(date: &serde_json::Value) -> Option<i64> {
     Some((midnight.0 + DAY_MS / 2 - START_MS) / DAY_MS)
 }
 
-impl node::clock::Clock for Time {
+impl node::base::clock::Clock for Time {
     fn boot(&self) -> Duration {
         self.started.elapsed() + Duration::from_secs(1)
     }

@@ -84,7 +84,7 @@ impl Cluster {
                     Some(LaterCommand::ConsumePinned(pinned)) => Some(&pinned.roots[..]),
                     _ => None,
                 };
-                model.consume_pinned(
+                model.consume(
                     it.id.0,
                     (names.subject(&it.subject), pool, it.units),
                     it.not_after.0,
@@ -98,7 +98,7 @@ impl Cluster {
 
     fn renew(&mut self, renew: &Renew, idle_ms: u64) -> Said {
         let subject = self.names.subject(&renew.subject);
-        self.model.renew_idle(renew.lease.0, subject, renew.token.0, idle_ms)
+        self.model.renew(renew.lease.0, subject, renew.token.0, idle_ms)
     }
 
     fn acquire(&mut self, request: &Acquire, requested: &[AcquireOption]) -> Result<Said, String> {
@@ -148,7 +148,7 @@ impl Cluster {
             not_after: request.not_after.0,
             wait_until: request.wait_until.map(|until| until.0),
         };
-        Ok(self.model.acquire_as(&ask, extras, options))
+        Ok(self.model.acquire(&ask, extras, options))
     }
 
     fn order_devices(&mut self, command: &DeviceCommand) -> Option<Said> {

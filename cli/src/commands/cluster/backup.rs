@@ -16,7 +16,7 @@ use common::dates::{show_date, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Existing};
-use ledger::backup::Header;
+use ledger::cluster::backup::Header;
 use license::keyfile::PASSPHRASE_MIN;
 use serde::Serialize;
 use server::serve::Keys;

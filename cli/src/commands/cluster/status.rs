@@ -380,7 +380,7 @@ impl Report {
         Self {
             quorum: false,
             ledgers_differ: false,
-            problem: Some(error.failure().message.clone()),
+            problem: Some(error.failure().text()),
             cluster: None,
             nodes: words.into_iter().map(Node::from).collect(),
             before_restore: before(from_before.as_ref()),
@@ -456,7 +456,7 @@ impl From<(String, Result<v1::NodeStatusReply, CallError>)> for Node {
             Err(error) => Self {
                 address,
                 role: "unreachable".to_owned(),
-                problem: Some(error.failure().message.clone()),
+                problem: Some(error.failure().text()),
                 ..Self::default()
             },
         }

@@ -81,7 +81,7 @@ fn name(number: usize, package: &[u8]) -> String {
 fn not_installed(connection: &Connection, error: &CallError) -> Failure {
     let failure = connection.failed(error);
     // A vendor who simply issues again would get past this refusal, with outdated terms.
-    if Detail::SerialNotNewer.is_in(failure.message()) {
+    if failure.has(Detail::SerialNotNewer) {
         return failure.next(
             "if this file is new, the vendor's records lack your license; send them the file from `trine license receipt` for `trine vendor recover`",
         );

@@ -26,5 +26,5 @@ impl PortalArgs {
 
 pub(super) fn open(url: &str, ca: Option<&Path>) -> Result<Portal, Failure> {
     let ca = ca.map(|path| files::read_raw("CA file", path, FILE_BYTES_MAX));
-    Portal::new(url, ca.transpose()?.map(|ca| input::to_pem(&ca)).as_deref())
+    Portal::new(url, ca.transpose()?.map(|ca| input::to_pem(&ca)).as_deref(), None)
 }

@@ -91,7 +91,13 @@ pub(super) async fn probe(target: &Target) -> Vec<Server> {
     let answers = async |host: &Endpoint| {
         let alone = Target { hosts: vec![host.clone()], nodes: Vec::new(), ..target.clone() };
         let ask = async {
-            Connection::to(alone).await.ok()?.client.product_page(Default::default()).await.ok()
+            Connection::to(alone)
+                .await
+                .ok()?
+                .client
+                .product_page(Default::default(), &[])
+                .await
+                .ok()
         };
         target.hosts.len() == 1 || matches!(tokio::time::timeout(PROBE_MAX, ask).await, Ok(Some(_)))
     };

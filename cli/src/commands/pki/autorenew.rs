@@ -74,7 +74,7 @@ impl Autorenew {
             let fingerprint = filed.certificate.fingerprint;
             !revoked.contains(&fingerprint.to_string())
                 && match identity.role() {
-                    Role::Application => true,
+                    Role::Application | Role::Viewer | Role::Backup => true,
                     Role::Operator => self.operators || own == Some(fingerprint),
                     Role::Peer => status.nodes.iter().any(|it| Some(it.id) == identity.node_id()),
                 }

@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
-use pki::{Identity, Profile, Restricted, Role};
+use pki::{Identity, Profile, Role};
 use serde::Serialize;
 
 use super::Call;
@@ -130,8 +130,8 @@ pub(super) fn profile(stem: &str, hosts: &[String]) -> Result<Profile, Failure> 
         Some(("node", _)) => Identity::new(Role::Peer, stem),
         Some(("operator", name)) => Identity::new(Role::Operator, name),
         Some(("application", name)) => Identity::new(Role::Application, name),
-        Some(("viewer", name)) => Identity::restricted(Restricted::Viewer, name),
-        Some(("backup", name)) => Identity::restricted(Restricted::Backup, name),
+        Some(("viewer", name)) => Identity::new(Role::Viewer, name),
+        Some(("backup", name)) => Identity::new(Role::Backup, name),
         None if stem == "enroller" => return Ok(Profile::enroller()),
         _ => {
             return Err(Failure::usage(format!(

@@ -228,7 +228,7 @@ impl Revoke {
         let fingerprint = filed.certificate.fingerprint;
         let Ok(identity) = &filed.certificate.identity else { return Ok(None) };
         match identity.role() {
-            Role::Application => Ok(None),
+            Role::Application | Role::Viewer | Role::Backup => Ok(None),
             Role::Operator if own == Some(fingerprint) => Ok(Some(format!(
                 "{identity} is the identity this command uses: you will no longer be able to use this certificate"
             ))),

@@ -100,9 +100,9 @@ impl Explain {
             vendor = found.await.map_err(|why| why.next("without a cluster, add --vendor CODE"))?;
         }
         let context = Context { vendor, version: self.version, ..Context::default() };
-        let policy = Compiled::with_licenses(Arc::new(policy), named);
+        let policy = Compiled::new(Arc::new(policy), named);
         let paying = admin::policy::paying_licenses(licenses.iter(), &self.product);
-        let found = policy::explain_in(&policy, &who, &self.product, context)
+        let found = policy::explain(&policy, &who, &self.product, context)
             .in_pools(&policy, &who, &pools, context)
             .on_licenses(&policy, &who, &self.product, &paying);
         call.console.result(&found, |page| {

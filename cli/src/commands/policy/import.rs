@@ -100,7 +100,7 @@ impl Import {
                 }
             }
         }
-        flexnet::import_mapped(&sources, &self.license)
+        flexnet::import(&sources, &self.license)
             .map_err(|(name, problems)| invalid(Path::new(&name), &problems))
     }
 

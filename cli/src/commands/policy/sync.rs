@@ -108,7 +108,7 @@ impl SyncGroups {
             .next("add ldap = \"GROUP\" to a group, then run `trine policy apply`"));
         }
         call.console.progress("Reading the directory");
-        let (mut answer, outage) = match directory.read_each(&names, call.world.wall_time()).await {
+        let (mut answer, outage) = match directory.read(&names, call.world.wall_time()).await {
             Ok(answer) => (answer, None),
             Err(error @ ldap::Error::Settings(_)) => return Err(Failure::usage(error)),
             Err(error) => (ldap::Answer::default(), Some(unread(error))),

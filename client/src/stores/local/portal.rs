@@ -55,7 +55,7 @@ impl Portal {
         }
         let proxy = self.proxy.clone().map_or_else(proxy_from_env, |proxy| Ok(Some(proxy)))?;
         let proxy = proxy.map(|proxy| proxy.0);
-        trine_activation::Portal::through(&self.url, self.ca.as_deref(), proxy).map_err(failed)
+        trine_activation::Portal::new(&self.url, self.ca.as_deref(), proxy).map_err(failed)
     }
 }
 

@@ -78,7 +78,7 @@ pub struct BalancerNode {
 impl From<&CallError> for Problem {
     fn from(error: &CallError) -> Self {
         let what = error.failure();
-        Self { reason: what.reason, message: what.message.clone() }
+        Self { reason: what.reason, message: what.text() }
     }
 }
 

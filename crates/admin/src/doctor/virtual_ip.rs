@@ -51,7 +51,6 @@ fn latest(replies: &[ListBalancersReply]) -> Vec<&Balancer> {
 
 /// `is_closed` is whether an address that clients use fails to answer.
 fn judge(replies: Vec<ListBalancersReply>, is_closed: bool) -> Vec<Finding> {
-    let is_older = |peer: &String| replies.iter().any(|reply| reply.other_sources.contains(peer));
     let mut pairs = BTreeMap::<_, Vec<_>>::new();
     for balancer in latest(&replies) {
         pairs.entry(&balancer.virtual_ip).or_default().push(balancer);
@@ -61,12 +60,12 @@ fn judge(replies: Vec<ListBalancersReply>, is_closed: bool) -> Vec<Finding> {
         findings.extend(of_holders(ip, &pair, is_closed));
         findings.extend(pair.iter().filter_map(|balancer| of_keepalived(balancer)));
         let alone = pair.iter().filter(|it| pair.iter().all(|other| other.address != it.peer));
-        findings.extend(alone.filter(|it| !is_older(&it.peer)).map(|balancer| {
+        findings.extend(alone.map(|balancer| {
             Finding::error(
                 "BALANCER_DOWN",
                 format!("balancer {}", balancer.peer),
                 format!("no node hears from it, so the virtual IP {ip} cannot fail over"),
-                "check its host and `systemctl status trine-balancer`. If it is running, check that it reaches the nodes' health listeners and is in their proxy.trusted",
+                "check its host and `systemctl status trine-balancer`. If it is running, check that it reaches the nodes' health listeners and is in their proxy.trusted, and upgrade it if it is older than 0.1.5",
             )
         }));
     }
@@ -143,10 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partner_of_an_older_release_is_not_down() {
-        let mut alone = reply("a", "b", "backup", 0);
-        assert_eq!(codes(vec![alone.clone()]), ["BALANCER_DOWN"]);
-        alone.other_sources.push("b".into());
-        assert!(codes(vec![alone]).is_empty());
+    fn a_partner_without_a_report_is_down() {
+        assert_eq!(codes(vec![reply("a", "b", "backup", 0)]), ["BALANCER_DOWN"]);
     }
 }

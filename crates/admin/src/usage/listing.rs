@@ -17,7 +17,6 @@ use super::row::{self, Filter, Names, Row, Rows};
 
 /// One record.
 #[derive(Debug, Clone, Default, Serialize)]
-#[non_exhaustive]
 pub struct Entry {
     /// The fields of feature level 1.
     #[serde(flatten)]
@@ -29,7 +28,6 @@ pub struct Entry {
 
 /// What feature levels 2 to 4 add to a record.
 #[derive(Debug, Clone, Default, Serialize)]
-#[non_exhaustive]
 pub struct Details {
     /// The user; for an operator's change, the person.
     pub user: Option<String>,

@@ -24,7 +24,6 @@ pub struct Reconcile {
 
 /// A draw as the cluster counts it.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct Reconciled {
     /// The station's side.
     #[serde(flatten)]

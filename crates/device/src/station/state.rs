@@ -45,7 +45,6 @@ pub(super) enum Record {
 /// The stage of a draw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Phase {
     /// The cluster may have debited it.
     Drawing,
@@ -61,7 +60,6 @@ pub enum Phase {
 
 /// One draw of a station.
 #[derive(Debug, Serialize)]
-#[non_exhaustive]
 pub struct DrawStatus {
     /// What was drawn.
     #[serde(flatten)]

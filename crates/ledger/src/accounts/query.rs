@@ -14,7 +14,6 @@ use crate::time::ClusterTime;
 
 /// What an account has in this cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AccountView {
     /// Its licenses, by id.
     pub licenses: Vec<AccountLicense>,
@@ -32,7 +31,6 @@ pub struct AccountView {
 
 /// A license of an account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AccountLicense {
     /// The license.
     pub id: LicenseId,

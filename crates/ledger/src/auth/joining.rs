@@ -31,7 +31,6 @@ const LAST_USE_RESOLUTION_MILLIS: u64 = 3_600_000;
 
 /// An idempotent change to access control. Logs also store other commands in this enum.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AccessChange {
     /// Adds a join code, by the SHA-256 of its secret.
     AddCode([u8; 32], JoinCode),
@@ -134,7 +133,6 @@ impl Machine {
 
 /// Why a machine cannot join. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each message documents its variant")]
 pub enum JoinRefusal {
     #[error(

@@ -19,7 +19,6 @@ pub struct AccountCommand {
 
 /// A change to an account. The log stores the variant's index, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AccountChange {
     /// Replaces the tokens in a range of subjects, revokes the leases that are no longer allowed,
     /// and refuses such queued requests.

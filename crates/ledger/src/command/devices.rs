@@ -15,7 +15,6 @@ use crate::name::{Name, Subject};
 /// The ledger checks no signature here. The leader does, and accepts none of these
 /// commands from a follower. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each variant documents its fields")]
 pub enum DeviceCommand {
     /// Counts the `ids` that are not counted yet, atomically.
@@ -71,7 +70,6 @@ pub enum DeviceItem {
 
 /// A refusal by a device quota. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each message documents its variant and fields")]
 pub enum DeviceRefusal {
     #[error(

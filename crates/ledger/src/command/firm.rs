@@ -50,7 +50,6 @@ impl RecordPortal {
 
 /// Why a vendor root may not act for a firm. Roots are named by the digest of their key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 pub enum FirmRefusal {
     /// The firm is bound to another root.
     #[error(

@@ -10,7 +10,6 @@ use crate::level::Level;
 
 /// A command of level 6. A variant is stored by its position. New commands go in [`Command`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum LaterCommand {
     /// Shortens the default grant freeze of a restore to each product's own length. It does not
     /// change a freeze of another length.

@@ -26,7 +26,6 @@ pub struct AcquireWith {
 
 /// One option of an acquire. The log encodes a variant by its position, so new ones go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AcquireOption {
     /// SHA-256 of a key. The lease ends only at its deadline or by an [`Unlock`] with that
     /// key, so a proxy or leader cannot free the seat while its holder runs.

@@ -68,7 +68,6 @@ pub struct NamedUser {
 ///
 /// The log encodes a variant by its position, so new ones go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "each message documents its variant and fields")]
 pub enum RuleRefusal {
     #[error("{count} seats of {product} were requested, and {taken} of {capacity} are taken")]

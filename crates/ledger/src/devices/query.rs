@@ -13,7 +13,6 @@ use crate::view::Service;
 /// The totals of a product's invoiced quotas or of its development quotas. They share one set of
 /// ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Stock {
     /// The licenses, including removed ones.
     pub licenses: Vec<LicenseId>,
@@ -31,7 +30,6 @@ pub struct Stock {
 
 /// One counted device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Device {
     /// Its id.
     pub id: DeviceId,

@@ -27,7 +27,6 @@ impl fmt::Display for Citation {
 
 /// Why the policy refuses a request, or why a new policy is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[non_exhaustive]
 pub enum PolicyRefusal {
     /// A deny rule matches.
     #[error("{1} is denied by {0}; ask the license administrator for access")]

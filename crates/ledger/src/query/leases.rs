@@ -19,7 +19,6 @@ use crate::view::{Payment, Priced, SeatView, WaiterView};
 
 /// How a lease is held. Part of the history's format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Flags {
     /// It lasts until its deadline without renewal.
     pub borrowed: bool,
@@ -35,7 +34,6 @@ pub struct Flags {
 
 /// What a holder is told about a live lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LeaseDetails {
     /// Its seats.
     pub count: u32,
@@ -87,7 +85,6 @@ pub struct Filter {
 
 /// One page of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Paged<T> {
     /// The entries.
     pub items: Vec<T>,
@@ -97,7 +94,6 @@ pub struct Paged<T> {
 
 /// A live lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HolderView {
     /// Its fencing token, product and times.
     pub seat: SeatView,
@@ -123,7 +119,6 @@ pub struct HolderView {
 
 /// A queued request. One for several products appears in each of their queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueuedView {
     /// Its product, position and times.
     pub waiter: WaiterView,

@@ -12,7 +12,6 @@ use crate::view::Service;
 
 /// An installed license, and how much of it is used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Entitlement {
     /// The terms in force.
     pub terms: Terms,
@@ -38,7 +37,6 @@ pub struct Entitlement {
 /// A product. Its terms summarize the licenses that are within their dates, or all of its
 /// licenses if none is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProductView {
     /// Its name.
     pub product: ProductName,

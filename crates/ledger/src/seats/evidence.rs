@@ -11,7 +11,6 @@ use crate::time::ClusterTime;
 
 /// A live lease that is neither revoked nor lingering, on licenses that serve.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Evidence<'a> {
     /// The authenticated holder.
     pub subject: &'a Subject,

@@ -24,7 +24,6 @@ use crate::view::Service;
 /// The seats of a lease that one token pool pays for. A waiter has one for each pool that may pay,
 /// with all its seats and no licenses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Payment {
     /// The token pool.
     pub pool: ProductName,

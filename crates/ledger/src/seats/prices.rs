@@ -25,7 +25,6 @@ use crate::usage::detail::Detail;
 
 /// What the caller asked for, when a token pool pays for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Priced {
     /// The product, in the caller's account.
     pub product: ProductName,

@@ -70,7 +70,6 @@ impl DetailedPage {
 
 /// A record of level 2 or higher. The variant's index is stored, so new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 #[expect(missing_docs, reason = "fields are described with their variant")]
 pub enum Detail {
     /// Extends `Granted`, `Ended` and `Moved`. For a move, the state after it.
@@ -158,7 +157,6 @@ impl Detail {
 
 /// The properties of a lease that [`Held`] lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SeatDetail {
     /// The seats requested.
     pub count: u32,
@@ -176,7 +174,6 @@ pub struct SeatDetail {
 
 /// A request that was not served.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RequestDetail {
     /// The user, if known.
     pub user: Option<Name>,
@@ -204,7 +201,6 @@ impl RequestDetail {
 
 /// The properties of a license that [`Licensed`](super::Licensed) lacks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LicenseDetail {
     /// Its license model.
     pub model: Model,

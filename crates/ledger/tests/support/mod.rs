@@ -82,7 +82,8 @@ pub(crate) fn ca(name: &str) -> Vec<u8> {
 /// file.
 pub(crate) fn golden(name: &str, bytes: &[u8]) {
     let path = std::path::PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    if std::env::var_os("UPDATE").is_some() {
+    // Released files are frozen. To rewrite one of an unreleased level, delete it first.
+    if std::env::var_os("UPDATE").is_some() && !path.exists() {
         std::fs::write(&path, bytes).unwrap();
     }
     let known = std::fs::read(&path).expect("a golden file; write it with UPDATE=1");

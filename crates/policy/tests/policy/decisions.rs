@@ -52,7 +52,7 @@ fn subnets_match_both_address_families() {
 fn a_directory_name_is_never_a_pattern() {
     let mut policy = policy::parse("[groups.g]\nldap = 'g'\n[[allow]]\ngroups = 'g'").unwrap().0;
     policy.directory.insert("g".into(), vec!["*".into(), "Bob".into()]);
-    check(&Compiled::new(Arc::new(policy)), "cad", &["bob"], &["eve"]);
+    check(&Compiled::new(Arc::new(policy), Default::default()), "cad", &["bob"], &["eve"]);
 }
 
 #[test]

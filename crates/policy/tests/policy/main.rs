@@ -16,7 +16,7 @@ const EXAMPLE: &str = include_str!("../../../../deploy/policy.example.toml");
 
 fn compile(text: &str) -> Compiled {
     let (policy, licenses) = policy::parse(text).unwrap();
-    Compiled::with_licenses(Arc::new(policy), licenses)
+    Compiled::new(Arc::new(policy), licenses)
 }
 
 fn product(name: &str) -> ProductName {

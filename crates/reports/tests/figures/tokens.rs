@@ -336,7 +336,11 @@ fn play(seed: u64, level: Level) {
                     log.extend(policy.rules.iter().map(|it| {
                         format!("{:?} {:?} {:?}", it.effect, it.products, it.members.users)
                     }));
-                    policy.commands(stored.map_or(0, |it| it.revision), &subject("ops"))
+                    policy.commands(
+                        &Default::default(),
+                        stored.map_or(0, |it| it.revision),
+                        &subject("ops"),
+                    )
                 }
                 0..8 => {
                     last += 1;

@@ -101,7 +101,9 @@ fn renew_clients(
     nodes: &[Config],
     world: &World,
 ) -> Result<(), Failure> {
-    let wanted = |identity: &Identity, _: &Filed| identity.role() == Role::Application;
+    let wanted = |identity: &Identity, _: &Filed| {
+        matches!(identity.role(), Role::Application | Role::Viewer | Role::Backup)
+    };
     let now = authority::unix_time(world);
     for Renewal { filed, is_new } in renewal::renew_due(ca, pki, renewal::MIN_DAYS, now, wanted)? {
         if is_new {
@@ -184,14 +186,7 @@ fn reissue(
     if let Ok(old) = certificates::read(&pki.join(format!("{stem}.pem")), stem, false) {
         certificates::keep(pki, &old)?;
     }
-    authority::issue_to(
-        ca,
-        pki,
-        identity,
-        hosts,
-        authority::validity(days, world),
-        Existing::Replace,
-    )
+    authority::issue(ca, pki, identity, hosts, authority::validity(days, world), Existing::Replace)
 }
 
 /// The certificate, if it fits its key and names, is not revoked and lasts for `days` from now.

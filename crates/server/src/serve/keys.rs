@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
-use ledger::backup::Backup;
+use ledger::cluster::backup::Backup;
 use node::base::config::SingleServer;
 use trine_os::fs::{escape_name, unescape_name};
 

@@ -135,7 +135,7 @@ impl ServerDir {
                     not_before: old.certificate.from,
                     not_after: old.certificate.expires,
                 };
-                authority::issue_to(&ca, &next, identity, &[], validity, Existing::Replace)?;
+                authority::issue(&ca, &next, identity, &[], validity, Existing::Replace)?;
             }
         }
         let new = read(&next.join("ca.pem"))?;

@@ -126,7 +126,7 @@ impl Crowd {
         for (number, client) in self.clients.iter().enumerate().cycle().take(at_most) {
             match take(client, number).await {
                 Ok(seat) => seats.push(seat),
-                Err(AcquireError::Refused(why)) => return Ok((seats, why.message)),
+                Err(AcquireError::Refused(why)) => return Ok((seats, why.text())),
                 Err(error) => return Err(refused(error)),
             }
         }
@@ -143,7 +143,7 @@ impl Crowd {
         match self.clients[0].acquire(product).patience(PATIENCE).send().await {
             Ok(_) => Ok(None),
             Err(AcquireError::Refused(why)) if why.reason == Reason::ProofRefused => {
-                Ok(Some(why.message))
+                Ok(Some(why.text()))
             }
             Err(error) => Err(refused(error)),
         }

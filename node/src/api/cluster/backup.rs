@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{Stream, stream};
 use ledger::Ledger;
-use ledger::backup::Header;
+use ledger::cluster::backup::Header;
 use ledger::command::{Blob, Command, Reply, Restore, RestoreFinish, RestorePart as Part};
 use ledger::limits::RESTORE_PART_BYTES;
 use ledger::name::Subject;

@@ -3,7 +3,7 @@
 use ledger::Ledger;
 use ledger::command::{Command, NamedUser, Refusal, Requester, RuleRefusal, StartEmergency};
 use ledger::name::Name;
-use ledger::view::{Entitlement, Filter, NameFilter, Priced};
+use ledger::view::{Entitlement, Filter, Priced};
 use license::addendum::Addendum;
 use license::model::Station;
 use license::product::LicenseId;
@@ -22,8 +22,8 @@ impl entitlements_server::Entitlements for Cluster {
         &self,
         request: Request<v2::ListSeatsRequest>,
     ) -> Result<Response<v2::ListHoldersReply>, Status> {
-        let (filter, names) = self.seat_filter(request)?;
-        let (as_of, page) = self.read(|ledger| ledger.holders_named(&filter, &names)).await?;
+        let filter = self.seat_filter(request)?;
+        let (as_of, page) = self.read(|ledger| ledger.holders(&filter)).await?;
         let holders = page.items.into_iter().map(holder);
         Ok(Response::new(v2::ListHoldersReply {
             as_of,
@@ -37,8 +37,8 @@ impl entitlements_server::Entitlements for Cluster {
         &self,
         request: Request<v2::ListSeatsRequest>,
     ) -> Result<Response<v2::ListWaitersReply>, Status> {
-        let (filter, names) = self.seat_filter(request)?;
-        let (as_of, page) = self.read(|ledger| ledger.queue_named(&filter, &names)).await?;
+        let filter = self.seat_filter(request)?;
+        let (as_of, page) = self.read(|ledger| ledger.queue(&filter)).await?;
         let waiters = page.items.into_iter().map(|queued| v2::QueuedRequest {
             waiter: Some(show::waiter(queued.waiter)),
             checkout: Some(checkout(
@@ -144,10 +144,7 @@ impl entitlements_server::Entitlements for Cluster {
 }
 
 impl Cluster {
-    fn seat_filter(
-        &self,
-        request: Request<v2::ListSeatsRequest>,
-    ) -> Result<(Filter, NameFilter), Status> {
+    fn seat_filter(&self, request: Request<v2::ListSeatsRequest>) -> Result<Filter, Status> {
         self.operator(&request)?;
         let v2::ListSeatsRequest {
             product,
@@ -176,8 +173,8 @@ impl Cluster {
             _ => pool,
         });
         let limit = PAGE_MAX.min(limit as usize);
-        let names = NameFilter { user, machine, prefix: name_prefix, account };
-        Ok((Filter { product, search, borrowed_only, cursor, limit }, names))
+        let prefix = name_prefix;
+        Ok(Filter { product, search, borrowed_only, user, machine, prefix, account, cursor, limit })
     }
 
     async fn change_named_user(

@@ -95,7 +95,7 @@ async fn apply(
     let commands = compute(is_large, move || {
         let (policy, licenses) = build(request, groups)?;
         let needs = if licenses.is_empty() { policy.level() } else { Level::SIX };
-        Ok::<_, String>((policy.commands_with(&licenses, expected, &operator), policy, needs))
+        Ok::<_, String>((policy.commands(&licenses, expected, &operator), policy, needs))
     });
     let commands = commands.await.map_err(|_| interrupted(cluster))?;
     let (commands, policy, needs) = commands.map_err(|why| cluster.invalid(why))?;
@@ -145,7 +145,7 @@ fn build(
     mut current: BTreeMap<String, v2::DirectoryGroup>,
 ) -> Result<(Policy, RuleLicenses), String> {
     let (mut policy, licenses) =
-        policy::parse_with_licenses(&request.source).map_err(|problems| problems[0].to_string())?;
+        policy::parse(&request.source).map_err(|problems| problems[0].to_string())?;
     let mut synced: BTreeMap<_, _> =
         request.directory.into_iter().map(|group| (group.ldap.clone(), group)).collect();
     let used: BTreeSet<_> = policy.groups.iter().filter_map(|group| group.ldap.clone()).collect();

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use ledger::Ledger;
-use ledger::backup::BACKUP_ACTION;
+use ledger::cluster::backup::BACKUP_ACTION;
 use ledger::command::{Action, Command, Refusal, RestoreRefusal};
 use ledger::level::Level;
 use tonic::{Request, Response, Status};

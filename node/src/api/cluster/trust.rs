@@ -41,7 +41,7 @@ pub(super) fn kind_and_digest(anchor: &Anchor) -> (&'static str, String) {
     match anchor {
         Anchor::Vendor(root) => (VENDOR, hex::encode(root.key.digest())),
         Anchor::ClusterCa(certificate) => {
-            (CA, hex::encode(ledger::charter::ca_digest(certificate)))
+            (CA, hex::encode(ledger::cluster::membership::ca_digest(certificate)))
         }
     }
 }

@@ -25,9 +25,6 @@ const NODES_MAX: usize = 32;
 /// The cap on a report's `valid_ms`. It exceeds the value for the slowest permitted probe interval.
 const VALID_MAX: Duration = Duration::from_secs(300);
 
-/// How long a probe without a report is remembered.
-const WITHOUT_REPORT_VALID: Duration = Duration::from_secs(2);
-
 /// The latest report of each balancer. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Balancers {
@@ -35,13 +32,8 @@ pub(crate) struct Balancers {
     reports: Arc<Mutex<Reports>>,
 }
 
-#[derive(Default)]
-struct Reports {
-    /// The latest report and its arrival time, by virtual IP and balancer address.
-    paired: BTreeMap<(IpAddr, IpAddr), (Instant, Report)>,
-    /// The last probe without a report, by source.
-    without_report: BTreeMap<IpAddr, Instant>,
-}
+/// The latest report and its arrival time, by virtual IP and balancer address.
+type Reports = BTreeMap<(IpAddr, IpAddr), (Instant, Report)>;
 
 #[derive(Deserialize)]
 struct Report {
@@ -70,27 +62,20 @@ impl Balancers {
         routes.layer(map_request(move |request: Request| {
             if let Some(source) = request.extensions().get::<Peer>()
                 && request.uri().path() == "/leader"
+                && let Some(report) = request.headers().get(HEADER)
             {
-                let report = request.headers().get(HEADER).map(|it| it.as_bytes());
-                self.record(source.address.to_canonical(), report);
+                self.record(source.address.to_canonical(), report.as_bytes());
             }
             std::future::ready(request)
         }))
     }
 
-    fn record(&self, source: IpAddr, report: Option<&[u8]>) {
+    fn record(&self, source: IpAddr, report: &[u8]) {
         if !self.trusted.iter().any(|network| network.contains(source)) {
             return;
         }
-        let mut reports = self.current();
-        let Some(report) = report else {
-            if reports.without_report.len() < BALANCERS_MAX {
-                reports.without_report.insert(source, Instant::now());
-            }
-            return;
-        };
         let Ok(report) = serde_json::from_slice::<Report>(report) else { return };
-        let (key, reports) = ((report.virtual_ip, report.address), &mut reports.paired);
+        let (key, mut reports) = ((report.virtual_ip, report.address), self.current());
         let fits = reports.len() < BALANCERS_MAX || reports.contains_key(&key);
         if fits && ["master", "backup", "fault", "unknown"].contains(&report.state.as_str()) {
             reports.insert(key, (Instant::now(), report));
@@ -111,18 +96,15 @@ impl Balancers {
             peer_answers: report.peer_answers,
             log_is_failing: report.log_is_failing,
         };
-        let reports = self.current();
         v2::ListBalancersReply {
-            balancers: reports.paired.values().map(show).collect(),
-            other_sources: reports.without_report.keys().map(IpAddr::to_string).collect(),
+            balancers: self.current().values().map(show).collect(),
             log_is_failing: trine_os::log::is_failing(),
         }
     }
 
     fn current(&self) -> MutexGuard<'_, Reports> {
         let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        reports.without_report.retain(|_, at| at.elapsed() < WITHOUT_REPORT_VALID);
-        reports.paired.retain(|_, (at, report)| {
+        reports.retain(|_, (at, report)| {
             at.elapsed() < Duration::from_millis(report.valid_ms).min(VALID_MAX)
         });
         reports
@@ -146,17 +128,14 @@ mod tests {
     async fn only_a_few_valid_reports_from_trusted_networks_are_kept_until_they_expire() {
         let balancers = Balancers::new(&["10.0.0.0/24".to_owned()]);
         let (trusted, other) = ([10, 0, 0, 1].into(), [10, 0, 1, 1].into());
-        balancers.record(other, Some(&report(1, "master")));
-        balancers.record(trusted, Some(&report(1, "other")));
-        balancers.record(trusted, Some(b"{"));
-        balancers.record(other, None);
+        balancers.record(other, &report(1, "master"));
+        balancers.record(trusted, &report(1, "other"));
+        balancers.record(trusted, b"{");
         assert_eq!(balancers.list(), v2::ListBalancersReply::default());
-        balancers.record(trusted, None);
-        assert_eq!(balancers.list().other_sources, ["10.0.0.1"]);
-        (1..100).for_each(|host| balancers.record(trusted, Some(&report(host, "backup"))));
+        (1..100).for_each(|host| balancers.record(trusted, &report(host, "backup")));
         assert_eq!(balancers.list().balancers.len(), BALANCERS_MAX);
         tokio::time::sleep(Duration::from_millis(1_500)).await;
-        balancers.record(trusted, Some(&report(1, "master")));
+        balancers.record(trusted, &report(1, "master"));
         tokio::time::sleep(Duration::from_millis(1_500)).await;
         let states: Vec<_> = balancers.list().balancers.into_iter().map(|it| it.state).collect();
         assert_eq!(states, ["master"]);

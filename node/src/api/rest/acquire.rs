@@ -13,7 +13,7 @@ use http::Extensions;
 use ledger::command::{LeaseId, LogId};
 use ledger::limits::{SESSION_MILLIS, WAIT_AHEAD_MILLIS};
 use license::proof::ProofError;
-use rest::{DEFAULT_RELEASE_KEY, Labels, Lease, LeaseRef, Problem, SeatOrder};
+use rest::{DEFAULT_RELEASE_KEY, Lease, LeaseRef, Problem, SeatOrder};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic_types::StatusExt as _;
@@ -43,7 +43,7 @@ pub(super) async fn acquire(
     node: &Rest,
     context: &Extensions,
     order: &SeatOrder,
-) -> Result<Vec<(Lease, Labels)>, Problem> {
+) -> Result<Vec<Lease>, Problem> {
     let origin = node.origin(context)?;
     let id = node.request_id(order.key.as_ref(), &origin.caller);
     let lease = origin.caller.subject.scope(LeaseId(id));
@@ -193,7 +193,7 @@ impl Attempt<'_> {
         request
     }
 
-    fn leases(&self, reply: SeatReply) -> Result<Vec<(Lease, Labels)>, Problem> {
+    fn leases(&self, reply: SeatReply) -> Result<Vec<Lease>, Problem> {
         if reply.grants.is_empty() {
             return Err(problem(self.node.seats.errors.unexpected_reply()));
         }
@@ -230,25 +230,26 @@ async fn withdraw(seats: Seats, origin: Origin, ids: Vec<u128>) {
     }
 }
 
-fn live_lease(id: u128, grant: SeatGrant, at: v1::Envelope) -> Option<(Lease, Labels)> {
+fn live_lease(id: u128, grant: SeatGrant, at: v1::Envelope) -> Option<Lease> {
     let deadline_ms = grant.live_until_ms()?;
     let (granted, details) = (grant.granted, grant.details.unwrap_or_default());
     let license = details.license.unwrap_or_default();
-    let lease = Lease {
+    Some(Lease {
         id: LeaseRef { lease: id, token: granted.token },
         product: granted.product,
         count: details.count.max(1),
         expires_in: time_left(Some(at), deadline_ms),
         feature_map: granted.feature_map,
         feature_text: granted.feature_text,
+        licensee: license.licensee,
+        fields: license.fields,
         ends_ms: details.end_ms,
         trial: details.trial,
         overdraft: details.overdraft,
         emergency: details.emergency,
         outage_tolerance: Duration::from_millis(details.outage_tolerance_ms),
         proof: grant.proof,
-    };
-    Some((lease, (license.licensee, license.fields)))
+    })
 }
 
 /// Returns the log id of the refusal, if `status` is a refusal for `reason`.

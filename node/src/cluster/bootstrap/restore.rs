@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::backup::{Front, Header};
+use ledger::cluster::backup::{Front, Header};
 use ledger::command::{
     Command, Member, Outcome, Refusal, Reply, Restore, RestorePlan, RestoreRefusal,
 };

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ledger::charter::Departure;
+use ledger::cluster::membership::Departure;
 use license::product::NodeId;
 
 /// How many entries a learner may lag when it is promoted to voter.

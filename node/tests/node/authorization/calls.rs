@@ -60,6 +60,8 @@ impl Caller {
         match self {
             Self::Anonymous | Self::InvalidToken | Self::Token => None,
             Self::Certificate(pki::Role::Application) => Some("trine://application/cad"),
+            Self::Certificate(pki::Role::Viewer) => Some("trine://viewer/ana"),
+            Self::Certificate(pki::Role::Backup) => Some("trine://backup/ana"),
             Self::Certificate(pki::Role::Operator) => Some(OPERATOR),
             Self::Certificate(pki::Role::Peer) => Some("trine://peer/node-2"),
             Self::NonMember => Some("trine://peer/node-9"),
@@ -80,7 +82,7 @@ enum Listener {
 /// Returns the expected result when `caller` calls this method at this listener.
 fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Access {
     use Caller::{Anonymous, Certificate, InvalidToken, NonMember, Token};
-    use pki::Role::{Application, Operator, Peer};
+    use pki::Role::{Application, Backup, Operator, Peer, Viewer};
     let served_at = match service {
         "trine.v2.Catalog" | "trine.v2.Entitlements" | "trine.v2.Enrollment" => Listener::Clients,
         "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v1.Cluster" | "trine.v2.Cluster" => {
@@ -109,6 +111,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Access {
         (_, Anonymous | InvalidToken) => Access::Unauthenticated,
         (_, Certificate(Peer) | NonMember) => Access::Denied,
         (_, Certificate(Operator)) => Access::Authorized,
+        (_, Certificate(Viewer | Backup)) => unreachable!("`roles.rs` tests these roles"),
         (
             "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v2.Catalog" | "trine.v2.Devices"
             | "trine.v2.Sources",

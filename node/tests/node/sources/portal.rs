@@ -10,7 +10,7 @@ use license::product::{LicenseId, WallTime};
 use license::request::ClusterRequest;
 use license::vendor::{RootKey, Vendor};
 use tokio::net::TcpListener;
-use trine_activation::{Activated, CheckIn, File};
+use trine_activation::{Activated, CheckIn, File, Roots};
 use trine_client::clock::Clock;
 use trine_client::local;
 
@@ -38,7 +38,7 @@ impl Portal {
             Json(Activated { license: File(answer.encode()) })
         });
         let routes = Router::new()
-            .route("/site/v1/vendor.root", get(async move || root))
+            .route("/site/v1/roots", get(async move || Json(Roots { roots: vec![File(root)] })))
             .route("/site/v1/activate", answer.clone())
             .route("/site/v1/check-in", answer);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -9,7 +9,7 @@ use std::io::{self, BufRead as _, BufReader, Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 
 use common::failure::Failure;
-use ledger::backup::{Backup, EXTRAS, Front, HEADER_BYTES_MAX, Header};
+use ledger::cluster::backup::{Backup, EXTRAS, Front, HEADER_BYTES_MAX, Header};
 use ledger::usage::{self, Page, Reach};
 use serde::{Deserialize, Serialize};
 use server::serve::Keys;

@@ -9,7 +9,7 @@ use admin::connection::Connection;
 use admin::usage::source::Source;
 use common::failure::Failure;
 use futures_util::future::join_all;
-use ledger::backup::{Front, Header};
+use ledger::cluster::backup::{Front, Header};
 use node::store::recovery::Recovery;
 use node::store::salvage::Salvaged;
 use sha2::{Digest as _, Sha256};

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use admin::usage::file::Writer;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
-use ledger::charter::Charter;
+use ledger::cluster::membership::Charter;
 use ledger::command::LogId;
 use ledger::usage::audit::{Charged, Ends};
 use license::container::Container;
 use license::product::WallTime;
-use node::host::restore::RestoreFile;
+use node::server::host::restore::RestoreFile;
 use zeroize::Zeroizing;
 
 use super::contents::Opened;

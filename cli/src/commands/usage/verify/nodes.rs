@@ -71,14 +71,14 @@ async fn reach(
 ) -> Result<(Endpoint, v1::UsageReach), String> {
     let endpoint = Endpoint::parse(address).map_err(|error| error.to_string())?;
     let node = connection.operator().at(endpoint.clone());
-    let who = node.node_status().await.map_err(|error| error.failure().message.clone())?;
+    let who = node.node_status().await.map_err(|error| error.failure().text())?;
     if who.id != id {
         return Err(format!("node-{} responded instead", who.id));
     }
     let nothing =
         v1::UsagePagesRequest { from_page: Some(0), until_page: Some(0), ..Default::default() };
     let reply = node.usage_pages(nothing).await;
-    let reply = reply.map_err(|error| error.failure().message.clone())?;
+    let reply = reply.map_err(|error| error.failure().text())?;
     let reach = reply
         .reach
         .ok_or_else(|| "the response does not include the history's range".to_owned())?;

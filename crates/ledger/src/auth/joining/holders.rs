@@ -37,7 +37,6 @@ pub(crate) struct Holder {
 
 /// A machine that may not join until an operator allows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RemovedMachine {
     /// Its host name.
     pub name: Name,
