@@ -15,7 +15,7 @@ use super::offline::path_in;
 use crate::types::endpoints::Endpoint;
 
 const HOSTS: &str = "Trine-Hosts:";
-/// The line is a comment, so that releases up to 0.1.4 skip it.
+/// The line has the form of a comment.
 const FALLBACK_HOSTS: &str = "# Trine-Fallback-Hosts:";
 const HIDDEN: &str =
     "(hidden, because it looks like a secret. Save it in a file, and name that file)";

@@ -17,7 +17,8 @@ pub use self::options::OptionsError;
 use super::lease::{InvalidRequest, LeaseId, LogPlace};
 
 /// The advice in every failure whose reason is [`Reason::UnknownCall`].
-const UPGRADE: &str = "if the server or agent is older than 0.1.5, upgrade it to 0.1.5 or later";
+pub(crate) const UPGRADE: &str =
+    "if the server or agent is older than 0.1.5, upgrade it to 0.1.5 or later";
 
 /// The effect of a call that did not succeed, as far as the client knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,8 +1,7 @@
 //! Tests a client port by its service: the listener must accept a connection and answer on it.
 //!
 //! A probe needs no TLS handshake, so the limits for clients do not delay it. Any reaction of the
-//! listener passes. A node before 0.1.5 sends a TLS alert, and one at its connection limit closes
-//! the connection.
+//! listener passes. A node at its connection limit closes the connection.
 
 use std::io;
 use std::time::Duration;

@@ -138,7 +138,7 @@ impl Window {
         page.line(format_args!(
             "The window stays open for {}. A holder follows within a minute, unless it is \
              offline, its license ends first, it renews without may_extend, or its library is older \
-             than 0.1.3",
+             than 0.1.5",
             seconds(self.left_ms)
         ));
     }

@@ -61,7 +61,7 @@ impl Store {
 
 impl State {
     /// Loads each license's emergency mode, which is saved as a dummy charge that never expires.
-    /// Release 0.1.2 keeps such a charge, but would refuse a file with additional fields.
+    /// The stored format has no field for it.
     pub(crate) fn load_emergencies(&mut self) {
         for entry in &mut self.entries {
             let name = name(entry);

@@ -2,8 +2,7 @@
 //!
 //! Each lease locks a file whose name has its count. The system unlocks it when the process dies.
 //! The files are outside the store, so a copy of the store shares the count. A process that cannot
-//! write to any directory binds an abstract socket instead. Releases up to 0.1.4 know only the
-//! files and the sockets.
+//! write to any directory binds an abstract socket instead.
 //!
 //! Each lease also locks a byte range of the store's directory (see `range_locks`), so that a
 //! process with a private `/tmp` shares the count.

@@ -328,7 +328,7 @@ impl Store {
         Ok(value)
     }
 
-    /// Returns the path of the user's private copy. Release 0.1.2 reads only the shared file.
+    /// Returns the path of the user's private copy.
     fn own_copy(&self, path: &Path) -> PathBuf {
         self.own_dir.join(name_of(path))
     }

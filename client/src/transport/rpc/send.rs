@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use common::detail::Detail;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 use tonic_types::StatusExt as _;
@@ -13,7 +14,7 @@ use crate::transport::connection::{Connection, Lane};
 use crate::transport::{keepalive, session};
 use crate::types::deadline::AttemptTimeout;
 use crate::types::endpoints::Endpoint;
-use crate::types::error::{Failure, Outcome, Reason};
+use crate::types::error::{Failure, Outcome, Reason, UPGRADE};
 use crate::types::observe::Attempt;
 use crate::types::proof::exchange::{Exchange, Proofs, refused};
 use crate::types::protocol::{self, Call};
@@ -257,11 +258,43 @@ impl RpcClient {
     }
 }
 
-/// Advises an upgrade where release 0.1.1 refuses a valid request as invalid. It finds no product
-/// in a request with a project or alternatives, and it signs no proofs in a session.
+/// Advises an upgrade where the refusal of a server before 0.1.5 would be misread.
 fn explain_old_server(call: &Call, failure: Failure) -> Failure {
+    let says = |words| failure.message.contains(words);
+    // Without its tag, a revocation would count as an expiry, and the seat would be taken again.
+    let is_untagged_end = failure.reason == Reason::LeaseEnded
+        && !Detail::OnPurpose.is_in(&failure.message)
+        && ["ended (Released)", "ended (Revoked)", "it was released"].into_iter().any(says);
+    if is_untagged_end {
+        let message = Detail::OnPurpose.tag(format_args!("{}; {UPGRADE}", failure.message));
+        return Failure { message, ..failure };
+    }
+    // Release 0.1.1 finds no product in a request with a project or alternatives, and it signs no
+    // proofs in a session.
     let has_moved_product = matches!(call, Call::Acquire(call) if !call.product.is_empty());
-    let is_old = (has_moved_product && failure.message.contains("product name \"\""))
-        || failure.message == "a call with a nonce must be made outside a session";
+    let is_old = (has_moved_product && says("product name \"\""))
+        || says("a call with a nonce must be made outside a session");
     if is_old { Failure::too_old("the server does not support this request") } else { failure }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::error::refused;
+    use crate::types::retry::was_ended_on_purpose;
+
+    #[test]
+    fn an_untagged_revocation_is_final_and_advises_an_upgrade() {
+        let explain = |message: &str| {
+            explain_old_server(
+                &Call::Renew(Default::default()),
+                refused(Reason::LeaseEnded, message),
+            )
+        };
+        let old = explain("the lease ended (Revoked) and cannot be renewed");
+        assert!(was_ended_on_purpose(&old) && old.text().ends_with(UPGRADE), "{old}");
+        for message in ["the lease ended (Expired)", "the lease ended (Revoked) [on-purpose]"] {
+            assert_eq!(explain(message).message, message);
+        }
+    }
 }
