@@ -1,5 +1,5 @@
 //! `cargo demo` runs `trine demo`. It is a test target because only `cargo test --workspace`
-//! selects the tests' dependency features, so the demo and the tests share one build.
+//! selects the tests' dependency features, so the demo and the tests share their dependencies.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;

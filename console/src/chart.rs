@@ -78,9 +78,8 @@ fn without_gaps(timeline: &[Point], step_ms: u64) -> Vec<Point> {
         while let Some(last) = points.last().filter(|_| points.len() < POINTS_MAX)
             && point.at_ms.abs_diff(last.at_ms) > step_ms + step_ms / 2
         {
-            let mut empty = Point::default();
-            empty.at_ms = last.at_ms.saturating_add_unsigned(step_ms);
-            points.push(empty);
+            let at_ms = last.at_ms.saturating_add_unsigned(step_ms);
+            points.push(Point { at_ms, ..Point::default() });
         }
         points.push(*point);
     }

@@ -132,8 +132,7 @@ impl Selection {
     }
 
     fn parse(&self, now_ms: i64, zone: TimeZone) -> Result<Query, String> {
-        let mut query = Query::default();
-        query.zone = zone;
+        let mut query = Query { zone, ..Query::default() };
         if !self.product.is_empty() {
             let product = admin::accounts::parse_pool(&self.product);
             query.product = Some(product.map_err(|error| error.to_string())?);

@@ -111,21 +111,22 @@ impl Agent {
     fn config(self) -> Result<agent::Config, Failure> {
         let pair = |(cert, key)| Pair { cert, key };
         let default = SocketAddr::from((Ipv4Addr::LOCALHOST, wire::CLIENT_PORT));
-        let mut config = agent::Config::default();
-        config.listen =
-            self.listen.or((self.socket.is_none() && self.https.is_none()).then_some(default));
-        config.socket = self.socket;
-        config.https = self.https;
-        config.state_dir = self.state_dir.or_else(default_state_dir).ok_or_else(|| {
-            Failure::usage("HOME is not set").next("choose a directory with --state-dir")
-        })?;
-        config.idle_timeout = self.idle_timeout;
-        config.machine = environment("TRINE_MACHINE").and_then(|name| name.into_string().ok());
-        config.accounts = self.accounts;
-        config.unlicensed_emergency = self.unlicensed_emergency;
-        config.tls = self.tls_cert.zip(self.tls_key).map(pair);
-        config.device = self.device_cert.zip(self.device_key).map(pair);
-        Ok(config)
+        Ok(agent::Config {
+            listen: self
+                .listen
+                .or((self.socket.is_none() && self.https.is_none()).then_some(default)),
+            socket: self.socket,
+            https: self.https,
+            state_dir: self.state_dir.or_else(default_state_dir).ok_or_else(|| {
+                Failure::usage("HOME is not set").next("choose a directory with --state-dir")
+            })?,
+            idle_timeout: self.idle_timeout,
+            machine: environment("TRINE_MACHINE").and_then(|name| name.into_string().ok()),
+            accounts: self.accounts,
+            unlicensed_emergency: self.unlicensed_emergency,
+            tls: self.tls_cert.zip(self.tls_key).map(pair),
+            device: self.device_cert.zip(self.device_key).map(pair),
+        })
     }
 }
 

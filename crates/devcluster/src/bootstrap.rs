@@ -13,7 +13,6 @@ use license::product::{FirmCode, LicenseId, LicenseSerial, ProductCode, ProductN
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
 use node::base::config::Config;
-use node::enrollment;
 use tokio::time::{Instant, sleep};
 use trine_client::{CallError, Endpoint, Reason};
 use vendor::directory::{self, VendorDir};

@@ -125,6 +125,7 @@ pub(crate) enum OnLoss {
 }
 
 impl Run {
+    /// Runs the program under a seat, and returns its exit code.
     pub fn run(mut self, call: &Call) -> Result<Exit, Failure> {
         self.on_loss = self.chosen_on_loss()?;
         if self.pause_limit > PAUSE_LIMIT_MAX {

@@ -109,7 +109,7 @@ impl ServeArgs {
         let before = dir.state()?;
         let state =
             State { listen: self.listen, address, names, ..before.clone().unwrap_or_default() };
-        let log = dir.configs(&state)?.0[0].log;
+        let log = dir.configs(&state)?[0].log;
         let json = log.format == Format::Json;
         process::log_to_stderr(LogStyle { level: log.level.name(), json })?;
         let is_grown = dir.growth()?.is_some_and(|growth| growth.done);
@@ -232,7 +232,15 @@ async fn run_nodes<T>(
         listening.cancelled().await;
         outcome = Some(async { work(dir.write_context(state)?).await }.await);
     };
-    let ended = single::run(nodes, machine(), Box::pin(working)).await;
+    let shutdown = CancellationToken::new();
+    let mut running = single::run(nodes, machine(), Box::pin(shutdown.cancelled()));
+    let ended = tokio::select! {
+        ended = &mut running => ended,
+        () = working => {
+            shutdown.cancel();
+            running.await
+        }
+    };
     ended.map_err(|error| with_remedy(failure_of(error)))?;
     outcome.transpose()
 }

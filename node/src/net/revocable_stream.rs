@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A stream that fails when the peer's certificate is revoked. Each read and write checks for
 /// that, and keepalives ensure that an idle connection is checked too.
-pub struct Guarded<S> {
+pub(crate) struct Guarded<S> {
     stream: S,
     guard: Option<Guard>,
 }

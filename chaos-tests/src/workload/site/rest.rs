@@ -62,7 +62,8 @@ impl Site {
                     .map_err(|why| format!("{why:?}"))?;
                 let (_closer, closing) = closing();
                 let listener = Listener::bind(CLIENT_PORT).await?;
-                seeded(0, serve(listener, routes, Bounds::from(&limits()), closing)).await;
+                seeded(0, serve(Box::new(listener), routes, Bounds::from(&limits()), closing))
+                    .await;
                 Ok(())
             }
         };

@@ -12,10 +12,9 @@ use crate::{rows, seats, with_model};
 const DECEMBER: u64 = 11 * DAY;
 
 fn in_zone(zone: &str, months: &str) -> Query {
-    let mut query = Query::default();
-    query.zone = common::dates::time_zone(zone).unwrap();
-    (query.from, query.to) = months.parse::<Months>().unwrap().period(&query.zone);
-    query
+    let zone = common::dates::time_zone(zone).unwrap();
+    let (from, to) = months.parse::<Months>().unwrap().period(&zone);
+    Query { zone, from, to, ..Query::default() }
 }
 
 fn idle(consumers: &[Consumer]) -> Vec<(&str, f64)> {

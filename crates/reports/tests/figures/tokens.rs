@@ -368,8 +368,8 @@ fn play(seed: u64, level: Level) {
     let reports = sites.iter_mut().map(|site| figures(&site.report(&Query::default())));
     assert_same(&Vec::from_iter(reports), &log);
     let denied = sites.iter_mut().zip(["cad", "tokens", "tokens"]).map(|(site, product)| {
-        let mut query = Query::default();
-        query.product = seed.is_multiple_of(2).then(|| name(product));
+        let query =
+            Query { product: seed.is_multiple_of(2).then(|| name(product)), ..Query::default() };
         denials(&site.report(&query), product)
     });
     assert_same(&Vec::from_iter(denied), &log);
@@ -419,8 +419,7 @@ fn a_denial_counts_for_its_product_and_its_pool_and_shows_the_tokens_that_were_m
     let denied = report.tokens.iter().map(|it| (&*it.name, it.true_denials));
     assert_eq!(Vec::from_iter(denied), [("solver", 1), ("cad", 0)]);
 
-    let mut query = Query::default();
-    query.product = Some(name("tokens"));
+    let query = Query { product: Some(name("tokens")), ..Query::default() };
     assert_eq!(site.report(&query).products, report.products[2..]);
 }
 

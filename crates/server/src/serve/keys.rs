@@ -123,7 +123,7 @@ impl ServerDir {
             }
         }
         // The backup warns if too few of them open.
-        for config in self.configs(&self.started()?).into_iter().flat_map(|it| it.0) {
+        for config in self.configs(&self.started()?).into_iter().flatten() {
             if let Ok(Some(container)) = node::server::host::unseal(&config) {
                 keys.0.insert(format!("{}/{PORTABLE}", config.id), container);
             }

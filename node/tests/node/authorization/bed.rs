@@ -116,7 +116,10 @@ pub(crate) async fn knock(
     let (near, far) = tokio::io::duplex(64 * 1024);
     let identity = identity.map(|uri| uri.parse().expect("an identity"));
     let peer = Peer { address: Ipv4Addr::LOCALHOST.into(), identity, certificate: None };
-    listener.send(Connection::new(far, peer)).await.map_err(io::Error::other)?;
+    listener
+        .send(Connection::new(far, peer))
+        .await
+        .map_err(|_| io::ErrorKind::ConnectionRefused)?;
     Ok(near)
 }
 

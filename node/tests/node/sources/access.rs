@@ -49,8 +49,7 @@ impl Connector for Socket {
 /// Starts an agent with this client, and returns the options that reach it.
 pub(super) fn agent(client: Client, machine: &Arc<MachineClock>, dir: &Path) -> Options {
     CLOCK.set(Some(machine.clone()));
-    let mut config = agent::Config::default();
-    config.state_dir = dir.to_owned();
+    let config = agent::Config { state_dir: dir.to_owned(), ..Default::default() };
     let wall = || UNIX_EPOCH + Duration::from_millis(clock().date_ms());
     let routes = agent::rest_routes(client, &config, wall, || clock().now()).unwrap();
     Options::new(vec![Endpoint::new("agent", 1)], Arc::new(Socket(routes)))
