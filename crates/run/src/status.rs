@@ -130,4 +130,5 @@ pub(crate) fn lost(product: &str, standing: &Standing) -> Failure {
         _ => return Failure::unreachable("NO_ANSWER", late),
     };
     Failure::refused(why.reason.as_str(), format!("the seat of {product} is lost: {why}"))
+        .with_details_of(&why.message)
 }

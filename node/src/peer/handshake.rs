@@ -28,7 +28,7 @@ mod hello;
 pub(crate) mod origin;
 mod origin_mismatch;
 mod origin_reports;
-pub(crate) mod version;
+mod version;
 mod watermarks;
 
 use std::collections::BTreeMap;
@@ -88,6 +88,8 @@ struct PeerState {
     duplicate_since: Option<Instant>,
     /// The incarnation that sent two different entries with one log id, and that log id.
     rewrote: Option<(Incarnation, LogId)>,
+    /// The refusal of the peer's release, if it is too old.
+    too_old: Option<HandshakeError>,
     /// The watermark that was recorded for the peer a short time ago.
     earlier: EarlierWatermark,
 }

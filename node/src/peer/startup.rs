@@ -11,7 +11,6 @@ use wire::peer::{BuildRequest, HelloRequest};
 use crate::base::raft_types::spawn;
 use crate::peer::fencing::{FENCED_STATUS, Fencing};
 use crate::peer::handshake::PeerHandshakes;
-use crate::peer::handshake::version::require_supported;
 use crate::peer::pool::{Peers, is_answer, is_refused};
 
 /// The timeout of a hello request. It includes the peer's call back to this node.
@@ -66,7 +65,7 @@ async fn send_hellos(peer: u64, handshakes: PeerHandshakes, peers: Peers, fencin
             answer.as_ref().err().is_none_or(|status| is_answer(status) || is_refused(status))
         });
         let rejection = match answer {
-            Ok(Ok((reply, build))) => match require_supported(peer, build.into_inner()) {
+            Ok(Ok((reply, build))) => match handshakes.check_build(peer, build.into_inner()) {
                 Ok(()) => match handshakes.answered(peer, reply.into_inner()) {
                     Ok(()) => return peers.probe(peer).await,
                     Err(why) => why,

@@ -131,9 +131,9 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Returns the gRPC client, or an error while this node is fenced.
+    /// Returns the gRPC client, or an error while this node is fenced or the peer is too old.
     fn client(&self) -> Result<Client, Status> {
-        self.handshakes.require_cleared()?;
+        self.handshakes.require_may_send(self.id)?;
         self.client.clone().ok_or_else(|| {
             Status::failed_precondition(format!("{} is this node itself", self.target))
         })
@@ -283,7 +283,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 .chain(rest)
                 .map(move |request| {
                     // This node may be fenced while the stream is open.
-                    handshakes.require_cleared()?;
+                    handshakes.require_may_send(id)?;
                     sent.all().push_back((Instant::now(), handshakes.remembered(id)));
                     pack_append(level, &handshakes, request)
                 })

@@ -186,16 +186,6 @@ impl Platter {
         self.state().durable.get(key).cloned()
     }
 
-    /// Returns whether `key` has a durable value.
-    pub fn is_durable(&self, key: &[u8]) -> bool {
-        self.state().durable.contains_key(key)
-    }
-
-    /// Returns the first durable key in `range`.
-    pub fn first_durable(&self, range: Range<Key>) -> Option<Key> {
-        self.state().durable.range(range).next().map(|(key, _)| key.clone())
-    }
-
     /// Returns the last durable key in `range`.
     pub fn last_durable(&self, range: Range<Key>) -> Option<Key> {
         self.state().durable.range(range).next_back().map(|(key, _)| key.clone())

@@ -115,7 +115,7 @@ impl Importer {
             self.note(Impact::Wider, "a quotation mark is not closed; check the result");
         }
         if let Some(encoding) = directive.guessed_encoding {
-            let why = format!("the file is not UTF-8 and was read as {encoding}; check the names");
+            let why = format!("the line is not UTF-8 and was read as {encoding}; check the names");
             self.note(Impact::Changed, why);
         }
         if directive.has_inline_comment && matches!(kind, Kind::Group(_)) {

@@ -13,18 +13,21 @@ pub(super) struct Directive {
     pub(super) continuations: Vec<(u32, String)>,
     pub(super) has_inline_comment: bool,
     pub(super) has_open_quote: bool,
-    /// The file's code page, if a word depends on that guess.
+    /// The line's code page, if a word depends on that guess.
     pub(super) guessed_encoding: Option<&'static str>,
 }
 
 pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
-    let input::Text { text: file, guessed } = input::to_text(bytes);
+    let file = input::to_utf8(bytes);
     // Classic Mac OS ends lines with CR alone.
-    let lines = file.split('\n').flat_map(|line| line.trim_ascii_end().split('\r'));
+    let lines = file.split(|byte| *byte == b'\n');
+    let lines = lines.flat_map(|line| line.trim_ascii_end().split(|byte| *byte == b'\r'));
     let (mut directives, mut current) = (Vec::new(), Directive::default());
-    for (number, text) in (1..).zip(lines.chain([""])) {
+    for (number, line) in (1..).zip(lines.chain([&b""[..]])) {
+        // Each line has its own encoding, because different editors may have added them.
+        let input::Text { text, guessed } = input::to_text(line);
         // Concatenated files have marks in the middle, and DOS editors end with Ctrl-Z.
-        let text = common::text::without_invisible(text).replace('\u{1a}', "");
+        let text = common::text::without_invisible(&text).replace('\u{1a}', "");
         let continued = text.trim_end().strip_suffix('\\');
         let known = current.words.len();
         if known == 0 {
@@ -37,7 +40,7 @@ pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
             current.continuations.push((number, word.clone()));
         }
         if !current.words[known..].iter().all(|word| word.is_ascii()) {
-            current.guessed_encoding = guessed;
+            current.guessed_encoding = current.guessed_encoding.or(guessed);
         }
         if continued.is_none() && !current.words.is_empty() {
             directives.push(std::mem::take(&mut current));

@@ -99,6 +99,9 @@ fn encodings_and_line_endings_do_not_matter() {
     let (policy, notes) = import(b"EXCLUDE cad USER \xc8\xe2\xe0\xed\xee\xe2\r\n");
     assert_eq!(notes, [(1, Changed)]);
     check(&policy, "cad", &["ivanov"], &["Иванов"]);
+    let (policy, notes) = import(b"# B\xfcro\nEXCLUDE cad USER m\xc3\xbcller");
+    assert_eq!(notes, []);
+    check(&policy, "cad", &["muller"], &["müller"]);
 }
 
 #[test]

@@ -7,7 +7,6 @@ use license::product::NodeId;
 use wire::peer::{BuildRequest, PresentReply, PresentRequest};
 
 use super::origin::Origin;
-use super::version::require_supported;
 use super::watermarks::{promise, to_wire};
 use super::{HandshakeError, PeerHandshakes};
 use crate::base::raft_types::Entry;
@@ -74,7 +73,7 @@ impl PeerHandshakes {
         let calls = try_join(client.present(PresentRequest {}), other.build(BuildRequest {}));
         match tokio::time::timeout(DIAL_BACK_MAX, calls).await {
             Ok(Ok((reply, build))) => {
-                require_supported(node, build.into_inner())?;
+                self.check_build(node, build.into_inner())?;
                 Ok((address, reply.into_inner()))
             }
             Ok(Err(status)) => Err(unreached(&address, status.message().to_owned())),

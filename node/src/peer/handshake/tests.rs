@@ -580,3 +580,13 @@ async fn a_node_of_another_cluster_is_rejected_and_is_no_evidence_of_a_restore()
     }
     assert_eq!(node.denied(), None);
 }
+
+#[tokio::test]
+async fn no_raft_message_goes_to_a_peer_until_it_is_upgraded() {
+    let Node { handshakes, .. } = Node::cleared().await;
+    let build = |version: &str| peer::BuildReply { version: version.into(), highest_level: 5 };
+    let refusal = handshakes.check_build(3, build("0.1.4")).expect_err("it is too old");
+    assert_eq!([2, 3].map(|node| handshakes.require_may_send(node)), [Ok(()), Err(refusal)]);
+    handshakes.check_build(3, build("0.1.5")).expect("it is supported");
+    assert_eq!(handshakes.require_may_send(3), Ok(()));
+}

@@ -4,13 +4,29 @@ use license::build::BuildVersion;
 use license::product::NodeId;
 use wire::peer::BuildReply;
 
-use super::HandshakeError;
+use super::{HandshakeError, PeerHandshakes};
 
 /// The oldest release from which a rolling upgrade is supported.
 pub(super) const OLDEST_PEER: BuildVersion = BuildVersion { major: 0, minor: 1, patch: 5 };
 
+impl PeerHandshakes {
+    /// Records whether the release in this reply of `node` is supported, and fails if it is not.
+    pub(crate) fn check_build(&self, node: u64, build: BuildReply) -> Result<(), HandshakeError> {
+        let checked = require_supported(node, build);
+        self.known().entry(node).or_default().too_old = checked.clone().err();
+        checked
+    }
+
+    /// Fails if this node must not send Raft messages to `node`: this node is fenced, or `node`
+    /// last reported a release that is too old.
+    pub(crate) fn require_may_send(&self, node: u64) -> Result<(), HandshakeError> {
+        self.require_cleared()?;
+        self.known().get(&node).and_then(|known| known.too_old.clone()).map_or(Ok(()), Err)
+    }
+}
+
 /// Fails unless `node`, which sent this reply, runs [`OLDEST_PEER`] or a later release.
-pub(crate) fn require_supported(node: u64, build: BuildReply) -> Result<(), HandshakeError> {
+fn require_supported(node: u64, build: BuildReply) -> Result<(), HandshakeError> {
     match BuildVersion::parse(&build.version) {
         Ok(version) if version >= OLDEST_PEER => Ok(()),
         _ => Err(HandshakeError::TooOld { node: NodeId(node), version: build.version }),
