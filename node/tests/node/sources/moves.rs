@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use license::product::ProductName;
 use tokio::time::sleep;
-use trine_client::{Client, Item, LeaseId, Reason, Seat};
+use trine_client::clock::Clock as _;
+use trine_client::{Client, Item, LeaseId, Reason, Seat, Standing};
 
 use super::site::{OTHER, OURS, PRODUCT, Place, Site, TTL, request};
 
@@ -115,10 +116,15 @@ async fn during_an_outage_a_program_that_reacquires_continues_with_fewer_feature
         let client = Client::connect(options).await.unwrap();
         let seat = request(&client).reacquire().send().await.unwrap();
         let basic = site.sell(OURS, LOCAL, |_, _| {}).await;
+        let Standing::Held { until } = seat.standing() else { panic!("the seat is not held") };
         site.connect(0, false);
-        seat.must_stop().await;
-        tokio::time::timeout(TTL, seat.until_usable()).await.unwrap().unwrap();
-        assert_eq!(sale_of(&site, &seat), basic);
+        // The seat may be overdue for no simulated time at all, so `must_stop` can miss that.
+        while sale_of(&site, &seat) != basic {
+            assert!(site.clock.now() < until + TTL, "it has not moved");
+            sleep(Duration::from_millis(100)).await;
+        }
+        assert!(site.clock.now() >= until, "it lost features while its seat was usable");
+        assert!(seat.standing().is_usable());
     }
 }
 
