@@ -171,6 +171,12 @@ def test_a_sheet_in_a_windows_code_page_is_read(cluster: Cluster, text: str, enc
     assert json.loads(log(cluster).splitlines()[-1])["sold"]["text"] == text
 
 
+def test_a_sheet_whose_code_page_is_ambiguous_is_refused(cluster: Cluster) -> None:
+    sheet = write(cluster, "product;seats;text\r\na;1;Jiří Dvořák\r\n", "cp1250")
+    said = cluster.run(*words(cluster, sheet, "--from-scratch"), code=2).stderr
+    assert '"Jiří" in windows-1250' in said and "CSV UTF-8" in said
+
+
 def test_bad_rows_are_all_named_and_nothing_is_issued(cluster: Cluster) -> None:
     def refused(sheet: str, *flags: object) -> str:
         return cluster.run(*words(cluster, write(cluster, sheet), *flags), code=2).stderr

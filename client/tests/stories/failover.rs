@@ -268,8 +268,8 @@ async fn a_call_that_the_server_does_not_know_is_definitely_not_done() {
     let client = client(&cluster).await;
     let error = client.operator().status().await.unwrap_err();
     assert!(matches!(error, CallError::NotDone(_)), "{error}");
-    assert_eq!(error.code(), "UNKNOWN_CALL");
-    assert!(error.to_string().contains("upgrade it to 0.1.5 or later"), "{error}");
+    assert_eq!(error.code(), "INVALID");
+    assert!(error.to_string().contains("the fake cluster does not support"), "{error}");
 }
 
 #[tokio::test]

@@ -19,6 +19,6 @@ pub use file::{read, read_text};
 pub use name::{escape_name, unescape_name};
 pub use pasted::{to_code, to_plain};
 pub use place::place;
-pub use text::{BOM, to_pem, to_utf8};
 #[cfg(feature = "import")]
-pub use text::{Text, to_text};
+pub use text::{Ambiguity, Text, to_text};
+pub use text::{BOM, to_pem, to_utf8};

@@ -37,12 +37,12 @@ impl Row {
 
 /// The text of a file, with LF line endings and without byte order marks.
 pub fn decode(bytes: &[u8]) -> Result<Text, NotText> {
-    let Text { text, guessed } = to_text(bytes);
-    if text.contains('\0') {
+    let read = to_text(bytes);
+    if read.text.contains('\0') {
         return Err(NotText);
     }
     // Concatenated files have marks in the middle.
-    Ok(Text { text: text.replace("\r\n", "\n").replace('\r', "\n").replace(BOM, ""), guessed })
+    Ok(Text { text: read.text.replace("\r\n", "\n").replace('\r', "\n").replace(BOM, ""), ..read })
 }
 
 /// The rows of a text from [`decode`], without empty rows, comments and Excel's `sep=` line.

@@ -15,28 +15,40 @@ pub struct Text {
     pub text: String,
     /// The name of its code page, if it is not Unicode. Tell the user, because it is a guess.
     pub guessed: Option<&'static str>,
+    /// Set if another code page is as likely. Do not store names from such a text.
+    pub ambiguity: Option<Ambiguity>,
 }
+
+/// The first word that two likely code pages read differently.
+#[cfg(feature = "import")]
+#[derive(Debug, thiserror::Error)]
+#[error("{:?} in {} could also be {:?} in {}", .0[0].0, .0[0].1, .0[1].0, .0[1].1)]
+pub struct Ambiguity([(String, &'static str); 2]);
 
 /// Decodes a spreadsheet or an options file: Unicode, or else the most likely code page.
 #[cfg(feature = "import")]
 pub fn to_text(bytes: &[u8]) -> Text {
     use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 
-    /// A list of names is too little evidence to tell the Latin code pages apart: without a hint,
-    /// `Hélène` becomes `Hélčne`. A Western domain selects Windows-1252 among them, and leaves
-    /// other scripts to the detector.
-    const WESTERN: &[u8] = b"de";
-
     let bytes = to_utf8(bytes);
     // The detector would say the same, but is slow on a large file.
     if let Ok(text) = str::from_utf8(&bytes) {
-        return Text { text: text.to_owned(), guessed: None };
+        return Text { text: text.to_owned(), guessed: None, ambiguity: None };
     }
     let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
     detector.feed(&bytes, true);
-    let encoding = detector.guess(Some(WESTERN), Utf8Detection::Deny);
-    let text = encoding.decode_without_bom_handling(&bytes).0.into_owned();
-    Text { text, guessed: Some(encoding.name()) }
+    // Names are too little evidence for either guess alone. With a Western domain as its hint, the
+    // detector reads `Dvořák` as `Dvoøák`. Without one, it reads `Hélène` as `Hélčne`.
+    let [(text, name), (other, other_name)] = [Some(&b"de"[..]), None].map(|domain| {
+        let encoding = detector.guess(domain, Utf8Detection::Deny);
+        (encoding.decode_without_bom_handling(&bytes).0, encoding.name())
+    });
+    let is_gap = |character: char| character.is_ascii() && !character.is_ascii_alphanumeric();
+    let shown = |word: &str| word.chars().take(40).collect();
+    let differing = text.split(is_gap).zip(other.split(is_gap)).find(|(one, other)| one != other);
+    let ambiguity =
+        differing.map(|(one, other)| Ambiguity([(shown(one), name), (shown(other), other_name)]));
+    Text { text: text.into_owned(), guessed: Some(name), ambiguity }
 }
 
 /// Removes a byte order mark, and converts to UTF-8 if the mark is that of UTF-16. Other input is
@@ -122,6 +134,32 @@ mod tests {
                 assert!(read.guessed.is_some());
                 assert_eq!(to_text(text.as_bytes()).guessed, None);
             }
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "import")]
+    fn names_are_read_correctly_or_reported_as_ambiguous() {
+        let read = |code_page: &str, names: &str| {
+            let text = format!("key;customer;item\r\nA1;{names};cad\r\n");
+            let encoding = Encoding::for_label(code_page.as_bytes()).unwrap();
+            let read = to_text(&encoding.encode(&text).0);
+            assert!(read.text == text || read.ambiguity.is_some(), "{read:?}");
+            read.ambiguity.map(|it| it.to_string())
+        };
+        assert_eq!(
+            read("windows-1250", "Jiří Dvořák").as_deref(),
+            Some(r#""Jiøí" in windows-1252 could also be "Jiří" in windows-1250"#)
+        );
+        for (code_page, names) in [
+            ("windows-1250", "Paweł Wiśniewski, Łódź"),
+            ("windows-1254", "Ayşe Yılmaz, İstanbul"),
+            ("windows-1257", "Jānis Bērziņš, Rīga"),
+        ] {
+            assert!(read(code_page, names).is_some(), "{names}");
+        }
+        for names in ["Müller GmbH", "José Peña", "Søren Kjær", "François Léger"] {
+            assert_eq!(read("windows-1252", names), None);
         }
     }
 

@@ -77,8 +77,14 @@ impl Portal {
         mut progress: impl FnMut(String),
     ) -> Result<SalesImported> {
         actor.require_admin()?;
-        let input::Text { text, guessed: encoding } = compute(|| input::sheet::decode(file))
-            .map_err(|_| Error::field("file", "It is not a text file. Save the sheet as CSV."))?;
+        let input::Text { text, guessed: encoding, ambiguity } = compute(|| {
+            input::sheet::decode(file)
+        })
+        .map_err(|_| Error::field("file", "It is not a text file. Save the sheet as CSV."))?;
+        if let Some(ambiguity) = ambiguity {
+            let why = format!("Its code page is ambiguous: {ambiguity}. Save it as CSV UTF-8.");
+            return Err(Error::field("file", why));
+        }
         let (encoding_guessed, mut items) = (encoding.is_some(), Items::new());
         let checked =
             self.check_sales(SalesFile::new(&text, date_order)?, &mut items, &mut progress).await?;

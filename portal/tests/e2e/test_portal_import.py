@@ -129,6 +129,8 @@ def test_all_bad_rows_are_named_and_nothing_is_imported(shop):
     errors = upload(shop, good + "\n".join(row for _, row in bad), 422)["fields"]
     assert [it["field"] for it in errors] == [f"line {n}, {it[0]}" for n, it in enumerate(bad, 3)]
     assert "column seat:" in upload(shop, good.replace("seats", "seat"), 422)["message"]
+    czech = good.replace(",a,", ",Jiří Dvořák,").encode("cp1250")
+    assert '"Jiří" in windows-1250' in upload(shop, czech, 422)["message"]
     assert not shop.api.get("customers")["items"]
 
 

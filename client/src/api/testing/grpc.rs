@@ -23,6 +23,9 @@ type Replies<T> = UnboundedReceiverStream<Result<T, Status>>;
 pub(super) fn routes(listener: Arc<Listener>) -> Routes {
     Routes::new(v1::licensing_server::LicensingServer::from_arc(Arc::clone(&listener)))
         .add_service(v2::licensing_server::LicensingServer::from_arc(listener))
+        .into_axum_router()
+        .fallback(async || unsupported().into_http::<tonic::body::Body>())
+        .into()
 }
 
 /// Returns whether the request is for one seat, without a proof, a lock, a borrow or a project.

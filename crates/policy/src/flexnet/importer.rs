@@ -114,7 +114,10 @@ impl Importer {
         if directive.has_open_quote {
             self.note(Impact::Wider, "a quotation mark is not closed; check the result");
         }
-        if let Some(encoding) = directive.guessed_encoding {
+        if let Some(ambiguity) = &directive.ambiguity {
+            // A misread name escapes its exclusion or its maximum.
+            self.note(Impact::Wider, format!("{ambiguity}; save the file as UTF-8"));
+        } else if let Some(encoding) = directive.guessed_encoding {
             let why = format!("the line is not UTF-8 and was read as {encoding}; check the names");
             self.note(Impact::Changed, why);
         }

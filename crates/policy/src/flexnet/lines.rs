@@ -15,6 +15,8 @@ pub(super) struct Directive {
     pub(super) has_open_quote: bool,
     /// The line's code page, if a word depends on that guess.
     pub(super) guessed_encoding: Option<&'static str>,
+    /// Set if another code page is as likely.
+    pub(super) ambiguity: Option<input::Ambiguity>,
 }
 
 pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
@@ -25,7 +27,7 @@ pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
     let (mut directives, mut current) = (Vec::new(), Directive::default());
     for (number, line) in (1..).zip(lines.chain([&b""[..]])) {
         // Each line has its own encoding, because different editors may have added them.
-        let input::Text { text, guessed } = input::to_text(line);
+        let input::Text { text, guessed, ambiguity } = input::to_text(line);
         // Concatenated files have marks in the middle, and DOS editors end with Ctrl-Z.
         let text = common::text::without_invisible(&text).replace('\u{1a}', "");
         let continued = text.trim_end().strip_suffix('\\');
@@ -41,6 +43,7 @@ pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
         }
         if !current.words[known..].iter().all(|word| word.is_ascii()) {
             current.guessed_encoding = current.guessed_encoding.or(guessed);
+            current.ambiguity = current.ambiguity.or(ambiguity);
         }
         if continued.is_none() && !current.words.is_empty() {
             directives.push(std::mem::take(&mut current));

@@ -102,6 +102,8 @@ fn encodings_and_line_endings_do_not_matter() {
     let (policy, notes) = import(b"# B\xfcro\nEXCLUDE cad USER m\xc3\xbcller");
     assert_eq!(notes, []);
     check(&policy, "cad", &["muller"], &["müller"]);
+    let (_, notes) = import(b"EXCLUDE cad USER dvo\xf8\xe1k");
+    assert_eq!(notes, [(1, Wider)]);
 }
 
 #[test]
