@@ -200,7 +200,9 @@ def read_json(stream):
 def new_cluster():
     # A short path, because Unix socket paths are limited to 108 bytes.
     with tempfile.TemporaryDirectory(prefix="trine-") as home, ExitStack() as stack:
-        yield Cluster(Path(home), stack)
+        # Tests of `trine license sync` check what that command did, so the leader must not sync.
+        (settings := Path(home, "no-sync.toml")).write_text("[sync]\nenabled = false\n")
+        yield Cluster(Path(home), stack, "--node-config", settings)
 
 
 @pytest.fixture(scope="module")

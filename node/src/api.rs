@@ -88,6 +88,7 @@ pub(crate) struct Sources {
     pub(crate) data: Option<PathBuf>,
     /// The networks that may send a PROXY header with a client's address.
     pub(crate) proxies: Vec<String>,
+    pub(crate) sync: common::sync::SyncSettings,
     pub(crate) balancers: diagnostics::Balancers,
     pub(crate) handshakes: PeerHandshakes,
 }
@@ -110,6 +111,7 @@ pub(crate) fn routes(
         certificates,
         data,
         proxies,
+        sync,
         balancers,
         handshakes,
     } = sources;
@@ -130,6 +132,7 @@ pub(crate) fn routes(
         certificates,
         data,
         proxies,
+        sync,
         handshakes,
         errors,
         replacer,

@@ -406,6 +406,7 @@ impl Machine {
         Setup {
             data: None,
             proxies: Vec::new(),
+            sync: Default::default(),
             id: NodeId(self.shared.id),
             members: self.shared.members.map(member).to_vec(),
             replaces: Vec::new(),

@@ -31,7 +31,8 @@ pub(crate) async fn bring_up(cluster: &mut DevCluster) -> PathBuf {
         tokio::spawn(async move {
             eprintln!(
                 "{node} has ended: {:?}",
-                node::server::host::run(config, machine, Box::pin(pending())).await
+                node::server::host::run(config, machine, Default::default(), Box::pin(pending()))
+                    .await
             );
         });
     }

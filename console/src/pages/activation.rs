@@ -102,6 +102,8 @@ impl Activate {
                 break;
             }
         }
-        Ok(visitor.done(PATH, format!("{notice}.")).into_response())
+        let sent = operator.list_firms().await.ok().as_ref().and_then(admin::sync::notice);
+        let sent = sent.map(|it| format!(" {it}")).unwrap_or_default();
+        Ok(visitor.done(PATH, format!("{notice}.{sent}")).into_response())
     }
 }

@@ -152,6 +152,8 @@ pub struct Offer {
     pub problem: Option<String>,
     /// The highest serial that has a receipt, or 0.
     pub confirmed: u64,
+    /// Whether the vendor bills the use that is not reported yet: it has a royalty or an overdraft.
+    pub is_billed: Option<bool>,
     /// Where the product's next usage report starts.
     pub usage_from_ms: WallTime,
     /// The number of the portal's latest production report with no gap before it, or 0.

@@ -12,7 +12,7 @@ use license::{bundle, report};
 use serde::Serialize;
 use trine_activation::{Activate, Deactivate, File, Offer, Portal};
 use trine_client::Operator;
-use wire::v2::{Firm, GetInstallableRequest, RecordPortalRequest};
+use wire::v2::{GetInstallableRequest, ListFirmsReply, RecordPortalRequest};
 
 use crate::call::Call;
 use crate::connection::Connection;
@@ -32,8 +32,8 @@ pub struct Root {
     file: Vec<u8>,
     /// All roots of the portal.
     pub(crate) all: Vec<VendorRoot>,
-    /// The firms of the cluster.
-    pub(crate) firms: Vec<Firm>,
+    /// The firms of the cluster, and its settings.
+    pub(crate) listed: ListFirmsReply,
 }
 
 /// An installed license of a ticket.
@@ -75,13 +75,14 @@ pub async fn root(
     let all: Result<Vec<_>, _> = files.iter().map(|file| VendorRoot::decode(file)).collect();
     let all = all.map_err(|why| portal.invalid_reply(why))?;
     let anchors = operator.list_trust().await.map_err(unread)?.anchors;
-    let firms = operator.list_firms().await.map_err(unread)?.firms;
+    let listed = operator.list_firms().await.map_err(unread)?;
 
     let digits = |text: &str| text.replace(['-', ' ', ':'], "").to_ascii_lowercase();
     let is_expected = |it: &VendorRoot| expected.map(digits) == Some(digits(&it.fingerprint()));
     let is_trusted =
         |it: &VendorRoot| anchors.iter().any(|own| own.digest == hex(&it.key.digest()));
-    let is_bound = |it: &VendorRoot| firms.iter().any(|own| own.roots.contains(&it.fingerprint()));
+    let is_bound =
+        |it: &VendorRoot| listed.firms.iter().any(|own| own.roots.contains(&it.fingerprint()));
     let rank = |it| (is_trusted(it), is_bound(it), is_expected(it));
     let (index, root) = all.iter().enumerate().max_by_key(|(_, it)| rank(it)).expect("one root");
     let (name, fingerprint, is_new) = (root.name.clone(), root.fingerprint(), !is_trusted(root));
@@ -90,7 +91,7 @@ pub async fn root(
         return Err(Failure::refused("PORTAL_ROOT_DIFFERS", what)
             .next("check the address and the fingerprint with the vendor"));
     }
-    Ok(Root { name, fingerprint, is_new, file: files.swap_remove(index), all, firms })
+    Ok(Root { name, fingerprint, is_new, file: files.swap_remove(index), all, listed })
 }
 
 impl Root {
@@ -200,7 +201,7 @@ impl Redeemed {
     pub async fn confirm(&self, signer: &mut Signer<'_>, portal: &Portal) -> Result<(), Failure> {
         let sent =
             async { portal.upload(signer.receipt(&self.product, &self.license).await?).await };
-        let not_sent = "no receipt was sent; `trine license sync` tries again";
+        let not_sent = "no receipt was sent; the next sync tries again";
         sent.await.map(drop).map_err(|failure| failure.during(not_sent))
     }
 }

@@ -236,7 +236,7 @@ impl Connection {
                 failure.next("contact the vendor")
             }
             Reason::LicenseExpired => failure.next(
-                "validity depends on the cluster's date, shown by `trine cluster status`; if that date is wrong, `trine cluster doctor` shows which clock is at fault",
+                "have the license renewed; if it was, try again shortly, or run `trine license sync` as an operator",
             ),
             // Who takes seats must not be led to form a cluster that waits for a restore.
             Reason::NotFormed => failure

@@ -20,6 +20,6 @@ pub mod settling;
 mod silent;
 pub mod single_server;
 mod stale_groups;
-mod syncing;
+pub mod syncing;
 pub(crate) mod tokens;
 mod virtual_ip;

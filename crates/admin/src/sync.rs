@@ -3,20 +3,23 @@
 mod item_change;
 mod refills;
 mod reports;
+mod schedule;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::exit::Exit;
 use common::failure::Failure;
-use license::product::{LicenseId, WallTime};
+use common::sync::ReportKind;
+use license::product::{LicenseId, ProductName, WallTime};
 use license::terms::Terms;
 use serde::Serialize;
 use trine_activation::{Contact, File, Offer, Portal, printable};
 use wire::v2::Validity;
 
-pub use self::refills::StockWatch;
-pub use self::reports::ReportArgs;
+pub use self::schedule::Schedule;
+pub use self::settings::{ReportArgs, SyncArgs, notice, settings_of};
 use crate::activation::{self, Root};
 use crate::call::Call;
 use crate::connection::Connection;
@@ -90,7 +93,9 @@ struct Task<'a> {
 struct Round<'a> {
     call: &'a Call,
     portal: &'a Portal,
-    allowed: &'a ReportArgs,
+    allowed: Vec<ReportKind>,
+    /// Whether to report up to this moment.
+    until_now: bool,
     connection: &'a Connection,
     signer: Signer<'a>,
     root: Root,
@@ -173,13 +178,14 @@ async fn round(
     let contact = Contact { cluster: status.cluster_id, containers, request };
     let page = portal.sync(&contact, &root.fingerprint).await?;
     let offers: BTreeMap<_, _> = page.licenses.iter().map(|it| (&it.license, it)).collect();
-    let mut installed = validity::fetch(&connection.operator()).await.map_err(unread)?;
+    let mut installed = site_licenses(connection).await?;
     let mut signer = Signer::new(connection);
     signer.by_license = page.boundaries_ms.is_some();
     let mut round = Round {
         call,
         portal,
-        allowed,
+        allowed: allowed.send_reports.clone().unwrap_or(settings_of(&root.listed).send_reports),
+        until_now: allowed.until_now,
         connection,
         signer,
         root,
@@ -195,7 +201,7 @@ async fn round(
     let missing: Vec<_> = missing.filter_map(|id| offers.get(id).copied()).collect();
     if !missing.is_empty() {
         round.add(&missing).await?;
-        installed = validity::fetch(&connection.operator()).await.map_err(unread)?;
+        installed = site_licenses(connection).await?;
     }
 
     // A license that the operator removed stays removed.
@@ -244,6 +250,18 @@ async fn round(
     Ok((Outcome { licenses, unknown, failure }, round.has_informed))
 }
 
+/// Whether a pool belongs to a hosted account, whose licenses the portal installs itself.
+fn is_hosted(pool: &str) -> bool {
+    ProductName::parse_pool(pool).is_ok_and(|it| it.account().is_some())
+}
+
+/// The installed licenses, without those of hosted accounts.
+async fn site_licenses(connection: &Connection) -> Result<Vec<Validity>, Failure> {
+    let all = validity::fetch(&connection.operator()).await;
+    let all = all.map_err(|error| connection.unread(&error))?;
+    Ok(all.into_iter().filter(|it| !is_hosted(&it.product)).collect())
+}
+
 impl<'a> Task<'a> {
     fn new(own: &'a Validity, offer: &'a Offer) -> Self {
         let synced = Synced {
@@ -276,6 +294,8 @@ async fn each<'a>(
             None => outages.clear(),
         }
         progress.set(name, done, total);
+        // A step may only compute, and a server has other work on this thread.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -358,7 +378,7 @@ impl Round<'_> {
         let (url, _) = self.portal.settings();
         let is_ours = |license: &&Unknown| {
             let Ok(id) = LicenseId::parse(&license.license) else { return false };
-            let firm = self.root.firms.iter().find(|it| it.firm == id.firm.0);
+            let firm = self.root.listed.firms.iter().find(|it| it.firm == id.firm.0);
             let portal = firm.and_then(|it| it.portal.as_ref());
             id.tmr.0 >= PORTAL_TMR_MIN && portal.is_some_and(|it| it.url == url)
         };

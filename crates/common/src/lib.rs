@@ -9,5 +9,6 @@ pub mod detail;
 pub mod exit;
 pub mod failure;
 pub mod files;
+pub mod sync;
 pub mod terms;
 pub mod text;

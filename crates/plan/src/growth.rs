@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use admin::connection::Connection;
 use common::failure::Failure;
+use common::sync::SyncSettings;
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use trine_client::Endpoint;
@@ -44,6 +45,9 @@ pub struct Origin {
     pub address: String,
     /// The names in its certificates.
     pub names: Vec<String>,
+    /// Its settings, which the plan takes over.
+    #[serde(skip)]
+    pub sync: SyncSettings,
 }
 
 impl Origin {

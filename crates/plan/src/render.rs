@@ -31,6 +31,11 @@ pub(crate) fn node(spec: &Spec, id: u64, host: &Host, own: &Signed, recovery: &R
     let trusted = trusted.map(|address| format!("\"{address}\"")).collect::<Vec<_>>().join(", ");
     let roots = if spec.vendor_root.is_empty() { "" } else { "\"trust/vendor.root\"" };
     let recipients = &recovery.recipients;
+    let mut sync = String::new();
+    if !spec.sync.is_default() {
+        let (enabled, kinds) = (spec.sync.enabled, serde_json::json!(spec.sync.send_reports));
+        sync = format!("\n[sync]\nenabled = {enabled}\nsend_reports = {kinds}\n");
+    }
     let config = format!(
         r#"{HEADER}
 id = {id}
@@ -55,7 +60,7 @@ vendor_roots = [{roots}]
 [backup]
 recipients = {recipients:?}
 plan = "plan.encrypted"
-"#
+{sync}"#
     );
     let files = [
         (bundle::NODE_CONFIG, config.as_str()),

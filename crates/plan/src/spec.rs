@@ -5,9 +5,11 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
 use admin::context::{Credential, Pair, Target};
+use admin::sync::SyncArgs;
 use balancer::keepalived::Cidr;
 use common::failure::Failure;
 use common::files;
+use common::sync::SyncSettings;
 use license::trust::VendorRoot;
 use pki::Role;
 use serde::{Deserialize, Serialize};
@@ -44,6 +46,8 @@ pub struct Inputs {
     pub ca: Option<PathBuf>,
     /// What changes about the single server that the plan grows from.
     pub server: ServerChange,
+    /// What changes about the leader's sync with portals.
+    pub sync: SyncArgs,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -122,6 +126,8 @@ pub(crate) struct Spec {
     pub(crate) source: Option<IpAddr>,
     #[serde(default, skip_serializing_if = "History::is_empty")]
     pub(crate) history: History,
+    #[serde(default, skip_serializing_if = "SyncSettings::is_default")]
+    pub(crate) sync: SyncSettings,
 }
 
 impl Spec {
@@ -199,6 +205,11 @@ impl Spec {
             source: old
                 .and_then(|old| old.source)
                 .filter(|_| !matches!(server, ServerChange::Retired)),
+            sync: inputs.sync.applied_to(match (old, &server) {
+                (Some(old), _) => old.sync.clone(),
+                (None, ServerChange::From(origin)) => origin.sync.clone(),
+                (None, _) => SyncSettings::default(),
+            }),
         };
         spec.check()?;
         if let ServerChange::From(origin) = server {

@@ -7,8 +7,10 @@
 
 #[cfg(unix)]
 pub mod balancer;
+pub mod local;
 pub mod node;
 pub mod open_files;
 pub mod process;
 pub mod serve;
+mod syncing;
 pub mod version;

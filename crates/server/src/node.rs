@@ -15,19 +15,21 @@ use node::base::clock::SystemClock;
 use node::base::config::{Config, Format};
 use node::base::entropy::Entropy;
 use node::peer::fencing::Denial;
-use node::server::host::{HostError, Machine};
+use node::server::host::{self, HostError, Local, Machine};
 use node::server::node::NodeError;
 use node::store::recovery::Recovery;
 use rand::TryRng;
 
 use crate::open_files::Budget;
 use crate::process::{self, Checked, Ending, LogStyle, ServerArgs};
+use crate::syncing;
 
 /// Run one node of a cluster in the foreground
 ///
 /// Three nodes make a cluster. Each holds one share of every license and a copy of the
 /// ledger; any two are enough. The node logs to stderr. SIGTERM or SIGINT transfers
 /// leadership and finishes requests in flight; a second signal exits immediately.
+/// The leader fetches renewals from the portals at which tickets were activated.
 /// Changed certificate files are reloaded within seconds, or immediately on SIGHUP.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -73,7 +75,7 @@ impl Node {
                 expired = config.check_public(public, Some(now)).err().unwrap_or_default();
             }
             // The container may not exist yet, or be readable only by the service's user.
-            let container = node::server::host::look(&config).ok().and_then(|seal| seal.container);
+            let container = host::look(&config).ok().and_then(|seal| seal.container);
             let container = container.map(|(sealed, _)| sealed.identity().clone());
             let warnings =
                 config.check_later_use(&files, container.as_ref(), now).map_err(Failure::usage)?;
@@ -94,8 +96,12 @@ impl Node {
                 entropy: Arc::new(SystemEntropy),
                 reload: process::reload_wishes()?,
             };
-            let running = node::server::host::run(config, machine, Box::pin(ending.wanted()));
-            running.await.map_err(failure_of)
+            let (local, syncs) = (Local::default(), config.sync.enabled);
+            let ending = Box::pin(ending.wanted());
+            tokio::select! {
+                ended = host::run(config, machine, local.clone(), ending) => ended.map_err(failure_of),
+                never = syncing::while_leading(call, &local), if syncs => match never {},
+            }
         })?;
         Ok(Exit::Done)
     }

@@ -7,7 +7,6 @@ mod keys;
 mod owner;
 mod rotation;
 pub mod service;
-mod syncing;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -19,11 +18,14 @@ use std::time::Duration;
 use admin::call::Call;
 use admin::connection::Connection;
 use admin::context::Target;
+use admin::sync::SyncArgs;
 use admin::terminal::{Page, Tone};
 use admin::world::World;
 pub use certificates::ADMIN;
 use clap::Args;
+use common::dates::parse_short_duration;
 use common::failure::Failure;
+use common::sync::SyncSettings;
 pub use directory::{Growth, NewNode, ServerDir, State};
 pub use keys::Keys;
 use node::base::clock::SystemClock;
@@ -39,6 +41,7 @@ use trine_client::{Endpoint, Reason};
 use crate::node::{SystemEntropy, failure_of};
 use crate::open_files::Budget;
 use crate::process::{self, Ending, LogStyle};
+use crate::syncing;
 
 /// Covers the first election.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
@@ -78,8 +81,11 @@ pub struct ServeArgs {
     /// Also serve /livez, /readyz and /metrics, in plain HTTP
     #[arg(long, value_name = "IP:PORT")]
     health: Option<SocketAddr>,
+    /// The longest time between two syncs with the portals at which tickets were activated
+    #[arg(long, value_name = "DURATION", value_parser = parse_short_duration, default_value = "1h")]
+    sync_every: Duration,
     #[command(flatten)]
-    syncing: syncing::SyncArgs,
+    sync: SyncArgs,
     /// Exit when stdin closes, for use by a parent process
     #[arg(long, hide = true)]
     while_stdin_open: bool,
@@ -133,10 +139,15 @@ impl ServeArgs {
             let hangups = process::reload_wishes()?;
             if !is_grown {
                 let growing = CancellationToken::new();
+                let sync = self.sync.applied_to(SyncSettings::default());
                 let serving = async |target: Target| {
                     let announcing = async {
                         announce(call, &dir, &state, target.clone()).await?;
-                        Ok(self.syncing.keep_syncing(call, &target).await)
+                        if !sync.enabled {
+                            return std::future::pending().await;
+                        }
+                        let connect = async || Connection::to(target.clone()).await;
+                        Ok(syncing::repeat(call, self.sync_every, connect).await)
                     };
                     tokio::select! {
                         () = &mut ending => Ok(true),
@@ -145,7 +156,9 @@ impl ServeArgs {
                     }
                 };
                 let listeners = (self.health, growing.clone());
-                if run_nodes(&dir, &state, listeners, &call.world, serving).await? == Some(true) {
+                if run_nodes(&dir, &state, listeners, &sync, &call.world, serving).await?
+                    == Some(true)
+                {
                     return Ok(());
                 }
             }
@@ -200,7 +213,8 @@ pub async fn while_restoring<T>(
     world: &World,
     restore: impl AsyncFnOnce(Target) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let restored = run_nodes(dir, state, (None, CancellationToken::new()), world, restore).await?;
+    let (listeners, sync) = ((None, CancellationToken::new()), SyncSettings::default());
+    let restored = run_nodes(dir, state, listeners, &sync, world, restore).await?;
     restored.ok_or_else(|| Failure::failed("the server stopped during the restore"))
 }
 
@@ -218,13 +232,17 @@ async fn run_nodes<T>(
     dir: &ServerDir,
     state: &State,
     (health, growing): (Option<SocketAddr>, CancellationToken),
+    sync: &SyncSettings,
     world: &World,
     work: impl AsyncFnOnce(Target) -> Result<T, Failure>,
 ) -> Result<Option<T>, Failure> {
     certificates::renew(dir, state, world).await?;
     let mut configs = dir.configs(state)?;
     let connections = Budget::NODE.fit(configs[0].limits.connections.into()) as u32;
-    configs.iter_mut().for_each(|config| config.limits.connections = connections);
+    for config in &mut configs {
+        config.limits.connections = connections;
+        config.sync = sync.clone();
+    }
     let listening = CancellationToken::new();
     let nodes = Nodes { configs, health, listening: listening.clone(), growing };
     let mut outcome = None;

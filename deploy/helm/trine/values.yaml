@@ -70,6 +70,17 @@ backup:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}
 
+# The leader fetches renewals from the portals at which tickets were activated.
+sync:
+  enabled: true
+  # The daily reports to send: billed (of licenses that are billed by use), usage and production
+  # (of all licenses), or none.
+  sendReports: [billed]
+  # The nodes' network policy opens these ports, for the portals or a proxy.
+  ports: [443]
+  # Variables for the nodes, such as HTTPS_PROXY. A NO_PROXY must list kubernetes.default.svc.
+  env: []
+
 # Form no cluster and take no backups. Nodes with empty volumes wait for deploy/helm/restore.
 restore: false
 

@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import tomllib
 
 import pytest
 import yaml
@@ -122,6 +123,21 @@ def test_network_policies_admit_openshifts_dns():
         ports = [port for rule in rules if "to" not in rule for port in rule["ports"]]
         for port in (53, 5353):
             assert {"port": port} in ports and {"port": port, "protocol": "UDP"} in ports
+
+
+def test_the_nodes_sync_and_reach_portals_unless_that_is_turned_off():
+    def shown(values):
+        manifests = render("--set", f"networkPolicy.apiServerPorts={{6443}},{values}")
+        rules = manifests["NetworkPolicy", "trine-node"]["spec"]["egress"]
+        config = tomllib.loads(manifests["ConfigMap", "trine-node"]["data"]["node-1.toml"])
+        return {"ports": [{"port": 443}]} in rules, config.get("sync")
+
+    assert shown("ipv6=false") == (True, None)
+    assert shown("sync.enabled=false") == (False, {"enabled": False, "send_reports": ["billed"]})
+    assert shown("sync.sendReports={none}") == (True, {"enabled": True, "send_reports": ["none"]})
+    proxy = "sync.env[0].name=HTTPS_PROXY,sync.env[0].value=http://proxy.test:3128"
+    [node] = pods("--set", proxy)["trine-node-1"]["spec"]["containers"]
+    assert {"name": "HTTPS_PROXY", "value": "http://proxy.test:3128"} in node["env"]
 
 
 def test_a_restore_forms_no_cluster_and_removes_no_backup():

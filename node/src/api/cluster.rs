@@ -60,6 +60,7 @@ pub(super) struct Cluster {
     pub(super) certificates: Certificates,
     pub(super) data: Option<PathBuf>,
     pub(super) proxies: Vec<String>,
+    pub(super) sync: common::sync::SyncSettings,
     pub(super) handshakes: PeerHandshakes,
     pub(super) errors: ErrorMapper,
     pub(super) replacer: Arc<Replacer>,

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use check::Checked;
+use common::sync::SyncSettings;
 pub use file::single::SingleServer;
 pub use input::place;
 use license::product::{ActId, NodeId};
@@ -73,6 +74,8 @@ pub struct Config {
     /// The encrypted copy of the plan (the directory from which the cluster's hosts are installed),
     /// for backups. It need not exist.
     pub backup_plan: Option<PathBuf>,
+    /// What the leader exchanges with vendors' portals.
+    pub sync: SyncSettings,
 }
 
 /// The addresses of the three listeners.

@@ -5,6 +5,7 @@
 
 mod container;
 mod dial;
+mod local;
 mod reload;
 pub mod restore;
 mod seal;
@@ -30,6 +31,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::local::Local;
 use self::seal::Host;
 pub use self::seal::{Seal, Standing, look, seal_here, unseal};
 use crate::base::certificates::{Certificates, Refused};
@@ -128,13 +130,15 @@ pub enum HostError {
     Node(#[from] NodeError),
 }
 
-/// Runs the node that `config` describes on this machine until `shutdown`.
+/// Runs the node that `config` describes on this machine until `shutdown`. The caller
+/// reaches it through a clone of `local`.
 ///
 /// # Errors
 /// [`HostError`] if the node cannot start or must stop.
 pub fn run<'a>(
     config: Config,
     machine: Machine,
+    local: Local,
     shutdown: BoxFuture<'a, ()>,
 ) -> BoxFuture<'a, Result<(), HostError>> {
     Box::pin(async move {
@@ -151,11 +155,12 @@ pub fn run<'a>(
         let peers = TlsIncoming::new(bind("listen.peer", listen.peer)?, prepared.peer_listener);
         let health = health_listener("listen.health", listen.health, limits, &metrics)?;
         let listeners = Listeners {
-            clients: Box::new(clients),
+            clients: local.listener(Box::new(clients)),
             peers: Box::new(peers),
             health: Box::new(health),
         };
         let _account_refresh = accounts.map(keep_current);
+        prepared.world.onlooker = local.onlooker();
         prepared.world.client_dial =
             Some(Arc::new(ClientPortDial::new(config.id.0, listen.client)));
         let running = node::run(prepared.setup, prepared.world, listeners, shutdown);
@@ -371,6 +376,7 @@ fn setup(config: &Config, ca: &Ca, vendor_roots: Vec<VendorRoot>) -> Setup {
         id: config.id,
         data: Some(config.data.clone()),
         proxies: config.proxies.iter().map(ToString::to_string).collect(),
+        sync: config.sync.clone(),
         members: config.members.iter().map(endpoints).collect(),
         replaces: config.replaces.iter().map(endpoints).collect(),
         hosting: Hosting::Cluster,

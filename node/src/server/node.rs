@@ -89,6 +89,8 @@ pub struct Setup {
     pub data: Option<PathBuf>,
     /// The networks of the trusted proxies, for `trine cluster doctor`.
     pub proxies: Vec<String>,
+    /// What the site allows a sync to do. The node only states it to those who sync.
+    pub sync: common::sync::SyncSettings,
 }
 
 /// A node's injected dependencies: real ones in production, simulated ones in tests.
@@ -383,6 +385,7 @@ async fn run_and_drain(
         certificates: certificates.clone(),
         data: setup.data.clone(),
         proxies: setup.proxies.clone(),
+        sync: setup.sync.clone(),
         balancers: balancers.clone(),
         handshakes: handshakes.clone(),
     };

@@ -358,7 +358,8 @@ async fn a_node_does_not_start_if_the_check_fails() {
         entropy: Arc::new(FixedEntropy),
         reload: Arc::default(),
     };
-    let result = host::run(config, machine, Box::pin(std::future::pending())).await;
+    let result =
+        host::run(config, machine, Default::default(), Box::pin(std::future::pending())).await;
     let message = result.expect_err("it does not start").to_string();
     assert_eq!(message, wrong.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));
     assert!(message.contains("chmod o="), "{message}");

@@ -6,7 +6,7 @@ use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::Ticket;
+use super::{Day, Ticket};
 use crate::db::Tx;
 use crate::error::{Error, Result};
 
@@ -113,6 +113,24 @@ impl Tx {
                    (SELECT product_id FROM former_owners WHERE ticket_id = $1 \
                    UNION SELECT product_id FROM tickets WHERE id = $1)";
         self.times(sql, json!([ticket, show_date(from)])).await
+    }
+
+    /// Whether a ticket has had an overdraft, or units or devices at a royalty, since `from`.
+    pub(crate) async fn is_billed_by_use(&mut self, ticket: i64, from: WallTime) -> Result<bool> {
+        let overdraft = "CAST(json(l.terms_json) ->> 'overdraft' AS BIGINT) > 0";
+        let sql = format!(
+            "SELECT id FROM tickets l WHERE id = $1 AND {overdraft} \
+             UNION ALL SELECT id FROM sales l WHERE ticket_id = $1 AND {overdraft} AND NOT EXISTS \
+             (SELECT 1 FROM sales WHERE ticket_id = $1 AND id > l.id AND terms_json <> '{{}}' AND booked_on < $3) \
+             UNION ALL SELECT id FROM prices p WHERE royalty > 0 AND product_id IN \
+             (SELECT product_id FROM former_owners WHERE ticket_id = $1 AND until_at > $2 \
+             UNION SELECT product_id FROM tickets WHERE id = $1) \
+             AND NOT EXISTS (SELECT 1 FROM prices WHERE product_id = p.product_id AND id > p.id AND from_at <= $2) \
+             AND EXISTS (SELECT 1 FROM sales WHERE ticket_id = $1 AND (units > 0 OR devices > 0)) LIMIT 1"
+        );
+        // A site may use its overdraft until it has synced, and reports that on the next day.
+        let args = json!([ticket, show_date(from), Day::of(from).plus(-1)]);
+        Ok(self.number(&sql, args).await?.is_some())
     }
 
     /// The first such time of any ticket.

@@ -227,7 +227,7 @@ async fn sync(
     let mut holdings = VecDeque::from(holdings);
     while let Some(holding) = holdings.pop_front() {
         let mut tx = portal.write(&site).await?;
-        let Some(offer) = tx.offer(&holding, &caller).await? else { continue };
+        let Some(mut offer) = tx.offer(&holding, &caller).await? else { continue };
         holdings.extend(tx.follow_item(&holding, root_key, &mut page).await?);
         let threshold = tx.refill_threshold(&holding).await?;
         page.refill_below.extend(threshold.map(|it| (offer.license.clone(), it)));
@@ -236,6 +236,8 @@ async fn sync(
         *until = tx.usage_reported(&holding).await?.max(*until);
         *first = offer.usage_from_ms.min(*first);
         boundaries.extend(tx.sale_changes(holding.ticket_id, until.unwrap_or(*first)).await?);
+        let reported = (*until).max(offer.production_until_ms).unwrap_or(offer.usage_from_ms);
+        offer.is_billed = Some(tx.is_billed_by_use(holding.ticket_id, reported).await?);
         tx.commit().await?;
         heard_from.push(holding.activation_id);
         licenses.push((holding.product, offer));
@@ -306,6 +308,7 @@ impl Tx {
             package,
             problem,
             confirmed: confirmed.map_or(0, |it| it.line.serial),
+            is_billed: None,
             usage_from_ms: activated.start(),
             production_reports,
             production_until_ms,

@@ -1,24 +1,21 @@
 """Suites, suspension and moves between two real clusters, on both databases."""
 
 import subprocess
-import tempfile
 import time
-from contextlib import ExitStack
 from copy import copy
-from pathlib import Path
 
 import pytest
 from test_activation import Site, day, encoded
 
-from conftest import Cluster, eventually
+from conftest import eventually, new_cluster
 
 pytest_plugins = ["portal_fixtures"]
 
 
 @pytest.fixture(scope="module")
 def second_cluster():
-    with tempfile.TemporaryDirectory(prefix="trine-") as home, ExitStack() as stack:
-        yield Cluster(Path(home), stack)
+    with new_cluster() as cluster:
+        yield cluster
 
 
 @pytest.fixture(scope="module")

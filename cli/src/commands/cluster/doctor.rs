@@ -7,7 +7,7 @@ use admin::context::Target;
 use admin::doctor::diagnose::{Thresholds, diagnose};
 use admin::doctor::finding::{Finding, Severity};
 use admin::doctor::observations::Seen;
-use admin::doctor::{gather, queries};
+use admin::doctor::{gather, queries, syncing};
 use admin::terminal::{Cell, Page, Tone};
 use clap::Args;
 use common::exit::Exit;
@@ -59,6 +59,8 @@ struct Report {
     single_server: bool,
     /// The worst first.
     findings: Vec<Finding>,
+    /// What the server sends to portals by itself, if anything.
+    sync: Option<String>,
 }
 
 impl Doctor {
@@ -94,9 +96,13 @@ impl Doctor {
             Some(Severity::Error) => ("errors", Exit::Broken),
         };
         let single_server = admin::doctor::single_server::is_seen(&seen);
-        let report =
-            Report { verdict, nodes_answering: seen.answering().count(), single_server, findings };
-        call.console.result(&report, |page| report.show(page))?;
+        let sync = syncing::notice(&connection, &seen).await;
+        let nodes_answering = seen.answering().count();
+        let report = Report { verdict, nodes_answering, single_server, findings, sync };
+        call.console.result(&report, |page| {
+            report.show(page);
+            report.sync.iter().for_each(|notice| page.line(notice));
+        })?;
         Ok(exit)
     }
 }

@@ -52,8 +52,11 @@ pub(super) async fn origin(dir: Option<&Path>) -> Result<Origin, Failure> {
         return Err(Failure::usage("the server is changing its CA")
             .next("first run `trine serve rotate-ca --finish`"));
     }
-    let status = status(&Connection::to(Target::operator_of(&dir.context())?).await?).await?;
+    let connection = Connection::to(Target::operator_of(&dir.context())?).await?;
+    let status = status(&connection).await?;
+    let listed = connection.operator().list_firms().await;
     Ok(Origin {
+        sync: admin::sync::settings_of(&listed.map_err(|error| connection.unread(&error))?),
         dir: dir.path().to_owned(),
         cluster: status.cluster_id,
         act: status.act,

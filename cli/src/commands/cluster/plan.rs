@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use admin::sync::SyncArgs;
 use admin::terminal::Page;
 use clap::Args;
 use common::exit::Exit;
@@ -66,6 +67,8 @@ pub(super) struct Plan {
     /// Do not ask the cluster for its nodes and its CA
     #[arg(long)]
     offline: bool,
+    #[command(flatten)]
+    sync: SyncArgs,
 }
 
 impl Plan {
@@ -87,6 +90,7 @@ impl Plan {
             application: self.application,
             ca: self.ca,
             server,
+            sync: self.sync,
         };
         let (plan, now) = (PlanDir(&self.dir), call.world.wall_time());
         let followed =

@@ -2,7 +2,6 @@
 
 use admin::activation::{self, Root};
 use admin::connection::Connection;
-use admin::doctor::single_server;
 use admin::installed::Installed;
 use admin::receipts::Signer;
 use clap::Args;
@@ -17,8 +16,8 @@ use super::portal::PortalArgs;
 ///
 /// All three nodes must be up. A ticket belongs to the first cluster that redeems it. That
 /// cluster may repeat the command and gets the same license, or new shares if a node was
-/// replaced. A suite's ticket installs all its products. A single server then fetches updates by
-/// itself; for a cluster, see `trine license sync`. `trine license deactivate` moves the ticket.
+/// replaced. A suite's ticket installs all its products. The server then fetches renewals by
+/// itself, and sends the totals of licenses that are billed by use. `trine license deactivate` moves the ticket.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -42,6 +41,8 @@ struct Reply<'a> {
     #[serde(flatten)]
     first: &'a Activated,
     licenses: &'a [Activated],
+    /// What the server sends to portals by itself, if anything.
+    sync: Option<&'a str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -74,9 +75,8 @@ impl Activate {
         let installed = Installed::await_all(call, connection, &revisions).await;
         let installed = installed.map_err(|failure| failure.after(&lines.join("; ")))?;
 
-        let status = operator.status_without_licenses().await;
-        let needs_sync = redeemed.iter().any(|it| it.is_dated)
-            && status.is_ok_and(|it| single_server::address(&it).is_none() || it.level < 4);
+        let notice = operator.list_firms().await.ok().as_ref().and_then(admin::sync::notice);
+        let is_dated = redeemed.iter().any(|it| it.is_dated);
         let (mut signer, mut licenses) = (Signer::new(connection), Vec::new());
         for ((redeemed, installed), done) in redeemed.into_iter().zip(installed).zip(lines) {
             let sent = redeemed.confirm(&mut signer, &portal).await;
@@ -86,14 +86,17 @@ impl Activate {
             let product = redeemed.product;
             licenses.push(Activated { product, installed, confirmed: sent.is_ok(), done });
         }
-        call.console.result(&Reply { first: &licenses[0], licenses: &licenses }, |page| {
+        let reply = Reply { first: &licenses[0], licenses: &licenses, sync: notice.as_deref() };
+        call.console.result(&reply, |page| {
             for license in &licenses {
                 page.line(&license.done);
                 if let Some(reason) = &license.installed.reason {
                     page.line(format_args!("It does not serve: {reason}"));
                 }
             }
-            if needs_sync {
+            if let Some(notice) = &notice {
+ page.line(notice);
+ } else if is_dated {
                 page.line(format_args!(
                     "To get renewals, run once: sudo trine license sync --install-service --portal {}",
                     portal.settings().0

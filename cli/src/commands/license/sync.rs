@@ -8,7 +8,7 @@ use std::time::Duration;
 use admin::connection::Connection;
 use admin::context::Purpose;
 use admin::summary;
-use admin::sync::{self, Outcome, RETRY_AFTER, ReportArgs, StockWatch, Synced, Unknown};
+use admin::sync::{self, Outcome, RETRY_AFTER, ReportArgs, Schedule, Synced, Unknown};
 use admin::terminal::Page;
 use clap::Args;
 use common::dates::parse_short_duration;
@@ -20,10 +20,10 @@ use super::Call;
 
 /// Fetch renewals, refills and revocations from the vendor's portal
 ///
-/// Updates the installed licenses that the portal manages, and sends a receipt for each.
-/// Names the vendor's licenses that the portal does not know.
-/// Sends no usage unless you add --send-reports. Works with one node down. An outage of the
-/// portal does not affect seats. A single server does this by itself.
+/// A server does this by itself every hour, unless that is turned off. Updates the installed
+/// licenses that the portal manages, and sends a receipt for each. Sends the totals of licenses
+/// that are billed by use. Names the vendor's licenses that the portal does not know. Works with
+/// one node down. An outage of the portal does not affect seats.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -40,7 +40,7 @@ pub(super) struct SyncLicenses {
     #[command(flatten)]
     reports: ReportArgs,
     /// Report up to this moment, without waiting for the end of the UTC day
-    #[arg(long, requires = "send_reports")]
+    #[arg(long)]
     until_now: bool,
     /// Repeat with this pause (at least 1s) until stopped, also after a failure
     #[arg(long, value_name = "DURATION", value_parser = parse_short_duration, conflicts_with = "until_now")]
@@ -64,7 +64,7 @@ impl SyncLicenses {
             call.console.progress("The service trine-sync now keeps the licenses current.");
             return Ok(Exit::Done);
         }
-        let mut watch = StockWatch::default();
+        let mut schedule = Schedule::default();
         loop {
             let outcome = self.once(call, given.as_ref()).await;
             if let Some(url) = given.as_ref().and_then(Portal::moved_to) {
@@ -80,7 +80,7 @@ impl SyncLicenses {
                 call.console.failure(&failure);
             }
             let connection = Connection::find(&call.global, Purpose::Operator).await;
-            watch.pause(connection.ok(), pause.max(Duration::from_secs(1))).await;
+            schedule.wait(connection.ok(), pause).await;
         }
     }
 

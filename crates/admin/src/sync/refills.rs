@@ -1,23 +1,17 @@
 //! Asks for automatic refills, and notices between two syncs that one may be due.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use common::failure::Failure;
 use license::product::WallTime;
-use tokio::time::{Instant, sleep, timeout};
 use trine_activation::{File, LowStock};
 
 use super::{Round, Task};
 use crate::connection::Connection;
 
-const WATCH_INTERVAL: Duration = Duration::from_secs(5);
-/// At a site with many licenses, watching takes at most one part in so many of the time.
-const REST_FACTOR: u32 = 100;
-
 /// A license's units or devices.
 #[derive(Debug, Clone, Copy)]
-struct Stock {
+pub(super) struct Stock {
     total: u64,
     left: u64,
     /// How many more a refused request needed.
@@ -25,12 +19,12 @@ struct Stock {
 }
 
 /// By license id.
-type Stocks = BTreeMap<String, Stock>;
+pub(super) type Stocks = BTreeMap<String, Stock>;
 
-async fn stocks(connection: &Connection) -> Result<Stocks, Failure> {
+pub(super) async fn stocks(connection: &Connection) -> Result<Stocks, Failure> {
     let (operator, unread) = (connection.operator(), |error| connection.unread(&error));
     let licenses = operator.list_terms().await.map_err(unread)?.licenses;
-    let units = licenses.into_iter().filter_map(|it| {
+    let units = licenses.into_iter().filter(|it| !super::is_hosted(&it.product)).filter_map(|it| {
         let left = it.units?.saturating_sub(it.units_used);
         Some((it.license, Stock { total: it.units?, left, missing: it.units_missing }))
     });
@@ -78,31 +72,13 @@ impl Round<'_> {
     }
 }
 
-/// Ends the pause between two syncs early when a stock has halved or has refused a request.
+/// The stocks at the last sync that one of them caused.
 #[derive(Debug, Default)]
-pub struct StockWatch(Stocks);
+pub(super) struct StockWatch(Stocks);
 
 impl StockWatch {
-    /// Waits until the next sync is due.
-    pub async fn pause(&mut self, connection: Option<Connection>, pause: Duration) {
-        let Some(connection) = connection else { return sleep(pause).await };
-        let watch = async {
-            let mut rest = Duration::ZERO;
-            loop {
-                sleep(rest.clamp(WATCH_INTERVAL, super::RETRY_AFTER)).await;
-                let began = Instant::now();
-                // The next sync reports a cluster that does not answer.
-                let Ok(stocks) = stocks(&connection).await else { continue };
-                rest = began.elapsed() * REST_FACTOR;
-                if self.has_fallen(stocks) {
-                    break;
-                }
-            }
-        };
-        let _ = timeout(pause, watch).await;
-    }
-
-    fn has_fallen(&mut self, stocks: Stocks) -> bool {
+    /// Whether a stock has halved or has refused a request.
+    pub(super) fn has_fallen(&mut self, stocks: Stocks) -> bool {
         let mut has_fallen = false;
         for (license, now) in stocks {
             let full = Stock { left: now.total, missing: 0, ..now };

@@ -1,7 +1,7 @@
-//! The signed reports that `trine license sync` sends.
+//! The signed reports that a sync sends.
 
-use clap::{Args, ValueEnum};
 use common::failure::Failure;
+use common::sync::ReportKind;
 use ledger::limits::DEVICE_REPORTS_KEPT;
 use license::product::WallTime;
 use license::terms::{Counting, Terms};
@@ -13,34 +13,6 @@ const DAY_MS: i64 = 86_400_000;
 /// Most reports of one kind for one license in a round. The next round sends more.
 const REPORTS_MAX: usize = 64;
 
-/// Which reports the operator allows.
-#[derive(Debug, Clone, Args)]
-pub struct ReportArgs {
-    /// Send these signed reports, at most once a day [default: none]
-    #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',', num_args = 0..=1, default_missing_value = "usage,production")]
-    send_reports: Vec<Kind>,
-    /// Whether to report up to this moment, without waiting for the end of the UTC day.
-    #[arg(skip)]
-    pub until_now: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Kind {
-    /// Totals of seats and units, which name no user or machine
-    Usage,
-    /// Counts of licensed devices
-    Production,
-}
-
-impl ReportArgs {
-    /// The flag that allows the same reports, or nothing.
-    pub fn flag(&self) -> String {
-        let kinds = self.send_reports.iter().filter_map(ValueEnum::to_possible_value);
-        let kinds: Vec<_> = kinds.map(|it| it.get_name().to_owned()).collect();
-        if kinds.is_empty() { String::new() } else { format!("--send-reports={}", kinds.join(",")) }
-    }
-}
-
 impl Round<'_> {
     /// Sends the reports that the operator allows and the portal lacks.
     pub(super) async fn send_reports(
@@ -49,14 +21,19 @@ impl Round<'_> {
         offer: &Offer,
         synced: &mut Synced,
     ) -> Result<(), Failure> {
-        let allowed = &self.allowed.send_reports;
-        if allowed.contains(&Kind::Production) && terms.model().devices.is_some() {
+        let model = terms.model();
+        // A portal that does not say so may bill whatever is metered.
+        let is_metered = model.units.is_some() || model.devices.is_some() || model.overdraft > 0;
+        let is_billed =
+            offer.is_billed.unwrap_or(is_metered) && self.allowed.contains(&ReportKind::Billed);
+        let [production, usage] = [ReportKind::Production, ReportKind::Usage]
+            .map(|kind| is_billed || self.allowed.contains(&kind));
+        if production && model.devices.is_some() {
             self.send_production(terms, offer, synced).await?;
         }
-        let has_usage = terms.seats > 0
-            || terms.counting == Counting::Unlimited
-            || terms.model().units.is_some();
-        if allowed.contains(&Kind::Usage)
+        let has_usage =
+            terms.seats > 0 || terms.counting == Counting::Unlimited || model.units.is_some();
+        if usage
             && has_usage
             && is_open(terms, offer.usage_from_ms)
             && self.reported.insert(synced.product.clone())
@@ -95,8 +72,7 @@ impl Round<'_> {
             .production_reports
             .clamp(quota.reports.saturating_sub(DEVICE_REPORTS_KEPT), quota.reports);
         // While uploads fail, no further period is closed.
-        let last =
-            quota.reports + u32::from(self.allowed.until_now || (is_due && sent == quota.reports));
+        let last = quota.reports + u32::from(self.until_now || (is_due && sent == quota.reports));
         let mut file = Vec::new();
         for number in (sent + 1..=last).take(REPORTS_MAX) {
             file.extend(operator.device_report(&synced.license, number).await.map_err(failed)?);
@@ -115,11 +91,7 @@ impl Round<'_> {
 
     fn due_until(&self) -> WallTime {
         let WallTime(now) = self.now;
-        WallTime(if self.allowed.until_now {
-            (now / 1_000 + 1) * 1_000
-        } else {
-            now / DAY_MS * DAY_MS
-        })
+        WallTime(if self.until_now { (now / 1_000 + 1) * 1_000 } else { now / DAY_MS * DAY_MS })
     }
 }
 

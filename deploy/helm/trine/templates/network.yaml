@@ -30,6 +30,11 @@ spec:
     {{- range $policy.apiServerPorts }}
     - ports: [{port: {{ . }}}]
     {{- end }}
+    {{- if dig "sync" "enabled" true .Values.AsMap }}
+    {{- range dig "sync" "ports" (list 443) .Values.AsMap }}
+    - ports: [{port: {{ . }}}]
+    {{- end }}
+    {{- end }}
     {{- with .Values.serviceAccounts.keysUrl }}
     - ports: [{port: {{ include "trine.network.urlPort" . }}}]
     {{- end }}

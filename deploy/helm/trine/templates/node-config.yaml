@@ -28,6 +28,14 @@ service_accounts = "service-accounts.toml"
 [backup]
 recipients = {{ toJson . }}
 {{- end }}
+{{- $enabled := dig "sync" "enabled" true .Values.AsMap }}
+{{- $reports := dig "sync" "sendReports" (list "billed") .Values.AsMap | toJson }}
+{{- /* Omitted with the defaults, so that the nodes can be rolled back to an image without it. */}}
+{{- if or (not $enabled) (ne $reports `["billed"]`) }}
+[sync]
+enabled = {{ $enabled }}
+send_reports = {{ $reports }}
+{{- end }}
 [log]
 level = {{ quote .Values.node.logLevel }}
 format = "json"

@@ -30,6 +30,10 @@ containers:
   - name: node
     {{- include "trine.container" $root | nindent 4 }}
     args: [node, --config, /etc/trine/node-{{ $id }}.toml]
+    {{- with ($root.Values.sync).env }}
+    {{- /* For the API server. NO_PROXY, if it is given, takes precedence. */}}
+    env: {{ append . (dict "name" "no_proxy" "value" "kubernetes.default.svc") | toJson }}
+    {{- end }}
     ports:
       - {name: client, containerPort: 22450}
       - {name: peer, containerPort: 22451}

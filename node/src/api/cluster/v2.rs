@@ -25,6 +25,25 @@ use super::{Cluster, envelope};
 use crate::api::listing::Listing;
 use crate::api::validity;
 
+/// The refusals that an update from the vendor could prevent.
+const REFUSALS_BY_LICENSE: &[&str] = &[
+    "LICENSE_EXPIRED",
+    "LICENSE_GONE",
+    "NOT_YET_ACTIVE",
+    "USAGE_PERIOD_OVER",
+    "MAINTENANCE_EXPIRED",
+    "VERSION_TOO_HIGH",
+    "FEATURE_MISSING",
+    "UNKNOWN_PRODUCT",
+    "SHARES_MISSING",
+    "NO_SEAT_FREE",
+    "WAITED_IN_VAIN",
+    "TOO_MANY_SEATS",
+    "COUNT_TOO_HIGH",
+    "NAMED_USERS_FULL",
+    "UNITS_EXHAUSTED",
+];
+
 #[tonic::async_trait]
 impl cluster_server::Cluster for Cluster {
     async fn list_license_roots(
@@ -102,7 +121,12 @@ impl site_server::Site for Cluster {
         request: Request<v2::ListFirmsRequest>,
     ) -> Result<Response<v2::ListFirmsReply>, Status> {
         self.operator(&request)?;
-        Ok(Response::new(self.read(firms).await?.1))
+        let send_reports = self.sync.send_reports.iter().map(ToString::to_string).collect();
+        Ok(Response::new(v2::ListFirmsReply {
+            sync: Some(v2::SyncSettings { enabled: self.sync.enabled, send_reports }),
+            refusals: self.errors.metrics.calls_refused_for(REFUSALS_BY_LICENSE),
+            ..self.read(firms).await?.1
+        }))
     }
 
     async fn record_portal(
@@ -212,6 +236,7 @@ fn firms(ledger: &Ledger) -> v2::ListFirmsReply {
     v2::ListFirmsReply {
         firms: firms.into_values().collect(),
         date_ms: ledger.wall().map(|it| it.0),
+        ..Default::default()
     }
 }
 

@@ -108,6 +108,7 @@ impl Reader<'_> {
             limits: self.limits(limits)?,
             backup_recipients: backup.recipients,
             backup_plan: self.optional_path("backup.plan", backup.plan)?,
+            sync: file.sync.unwrap_or_default(),
             log: self.log(file.log.unwrap_or_default())?,
         };
         self.check_own_addresses(&config)?;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use common::sync::SyncSettings;
 use serde::{Deserialize, Serialize};
 
 /// The top level of the file. An optional key is an `Option`, so that the test of the example
@@ -24,6 +25,7 @@ pub(super) struct File {
     pub(super) limits: Option<LimitsTable>,
     pub(super) log: Option<LogTable>,
     pub(super) backup: Option<BackupTable>,
+    pub(super) sync: Option<SyncSettings>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub use self::group::Group;
-pub use self::isolated::Isolated;
+pub use self::isolated::isolated;
 use self::links::Queue;
 use super::{
     HostError, Machine, Prepared, account_verifier, bind, client_threads, health_listener,

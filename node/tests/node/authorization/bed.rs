@@ -216,6 +216,7 @@ fn node(
         engine: "memory",
         data: None,
         proxies: Vec::new(),
+        sync: Default::default(),
     };
     let chain = certify(authority, &container, id);
     let metrics = Arc::new(Metrics::new("memory"));

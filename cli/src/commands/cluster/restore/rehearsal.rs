@@ -1,10 +1,8 @@
 //! `--rehearse`: a restore into three nodes in memory, and a report on each license.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use admin::connection::{Connection, catch};
-use admin::context::{Credential, Target};
+use admin::connection::catch;
 use admin::summary;
 use admin::terminal::{Page, Tone};
 use common::exit::Exit;
@@ -16,13 +14,11 @@ use license::container::Container;
 use license::hosting::Hosting;
 use license::product::{NodeId, WallTime};
 use node::base::config::SingleServer;
-use node::server::host::single::Isolated;
+use node::server::host::{Local, single};
 use pki::{Authority, Pem};
 use plan::PlanDir;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use trine_client::connect::{Connecting, Connector, Stream};
-use trine_client::{Client, Endpoint, Options};
 use trine_os::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use super::super::backup::contents::Opened;
@@ -167,11 +163,11 @@ async fn rehearse(
     call.console.progress("Restoring into three nodes in memory");
     let found = containers.iter().filter(|(_, container)| container.is_some()).count();
     let started =
-        Isolated::new(containers, opened.charter().act, hosting, server::serve::machine());
+        single::isolated(containers, opened.charter().act, hosting, server::serve::machine());
     let (nodes, running) = started.map_err(Failure::failed)?;
     let restoring = async {
         // On a busy machine the first election may time out. An operator would run it again.
-        let connection = connect(&nodes).await?;
+        let connection = server::local::connect(&nodes, "rehearsal", ANSWER_MAX).await?;
         let apply = async || restore.apply_over(call, &connection, opened).await;
         let waiting = |why: &str| call.console.progress(format_args!("waiting: {why}"));
         let restored = plan::retry(2 * STALL_MAX, apply, waiting).await?;
@@ -194,26 +190,9 @@ async fn rehearse(
     }
 }
 
-async fn connect(nodes: &Isolated) -> Result<Connection, Failure> {
-    struct InMemory(Isolated);
-    impl Connector for InMemory {
-        fn connect<'a>(&'a self, _: &'a Endpoint) -> Connecting<'a> {
-            Box::pin(async { Ok(Box::new(self.0.connect().await?) as Box<dyn Stream>) })
-        }
-    }
-    let hosts = Endpoint::parse_list(Isolated::ADDRESS).map_err(Failure::failed)?;
-    let options = Options::new(hosts.clone(), Arc::new(InMemory(nodes.clone())));
-    // Looking up the login name could ask a directory server.
-    let client = Client::connect(options.user("rehearsal").answer_within(ANSWER_MAX)).await;
-    // The client is complete, so nothing reads these paths.
-    let (ca, credential) = (Default::default(), Credential::TokenFile(Default::default()));
-    let target = Target { hosts, nodes: Vec::new(), ca, credential, development: None };
-    Ok(Connection { target, client: client.map_err(Failure::failed)? })
-}
-
 /// Waits until the nodes have proved their shares and signed the term, and judges each license.
 async fn settled(
-    nodes: &Isolated,
+    nodes: &Local,
     backup: &Ledger,
     hosting: Hosting,
     call: &Call,

@@ -24,7 +24,7 @@ impl Service {
     pub(super) fn prepare() -> Result<Self, Failure> {
         if !trine_os::IS_LINUX {
             return Err(Failure::needs_linux("--install-service")
-                .next("a single server syncs by itself; for a cluster, use --every 1h"));
+                .next("keep `trine license sync --every 1h` running instead"));
         }
         if !is_administrator() {
             return Err(Failure::usage("--install-service needs root").next("run it with sudo"));

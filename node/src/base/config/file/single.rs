@@ -132,6 +132,7 @@ impl SingleServer<'_> {
                 replaces: Vec::new(),
                 backup_recipients: Vec::new(),
                 backup_plan: None,
+                sync: Default::default(),
             }
         };
         Ok(std::array::from_fn(config))

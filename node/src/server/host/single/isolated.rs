@@ -2,30 +2,25 @@
 
 use std::future::pending;
 use std::io;
-use std::net::Ipv4Addr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use enrollment::Enrolled;
 use license::container::Container;
 use license::hosting::Hosting;
 use license::product::{ActId, NodeId};
-use pki::{Authority, ContainerSubject, Identity, Pem, Role, Validity};
-use tokio::io::DuplexStream;
+use pki::{Authority, ContainerSubject, Pem, Validity};
 use tokio::runtime::Handle;
 
 use super::Group;
-use super::links::{BUFFER_BYTES, Queue, queue};
+use super::links::queue;
 use crate::base::certificates::Certificates;
 use crate::base::config::{Limits, Snapshots};
 use crate::base::entropy::EntropyRng;
 use crate::base::raft_types::Endpoints;
 use crate::base::telemetry::Metrics;
-use crate::net::identity::Peer;
-use crate::net::listener::Connection;
 use crate::peer::pool::{Dial, Dialing};
-use crate::server::host::{HostError, Machine, boot_id};
-use crate::server::inspect::Window;
+use crate::server::host::{HostError, Local, Machine, boot_id};
 use crate::server::node::{NodeError, Setup, World};
 use crate::store::sim_disk::Platter;
 
@@ -44,96 +39,69 @@ const LIMITS: Limits = Limits {
     health_connections: 4,
 };
 
-/// The handle to the rehearsal's nodes, which is the only way to reach them.
-#[derive(Clone)]
-pub struct Isolated {
-    clients: Queue,
-    window: Arc<OnceLock<Window>>,
-}
+/// The address that all three nodes advertise. The name never resolves.
+const ADDRESS: &str = "rehearsal.invalid:1";
 
-impl Isolated {
-    /// The address that all three nodes advertise. The name never resolves.
-    pub const ADDRESS: &str = "rehearsal.invalid:1";
-
-    /// Enrolls the nodes under a temporary CA. A node without a container gets a new one. The nodes
-    /// run in the returned future, which ends only if they fail.
-    ///
-    /// # Errors
-    /// A certificate cannot be issued.
-    pub fn new(
-        nodes: [(NodeId, Option<Container>); 3],
-        act: ActId,
-        hosting: Hosting,
-        Machine { clock, entropy, .. }: Machine,
-    ) -> Result<(Self, impl Future<Output = Result<(), HostError>>), HostError> {
-        let validity = Validity::starting(enrollment::unix(clock.wall()), Duration::from_hours(24));
-        let ca = Authority::create("Trine rehearsal CA", validity).map_err(failed)?;
-        let endpoints = Endpoints { peer: Self::ADDRESS.into(), client: Self::ADDRESS.into() };
-        let members: Vec<_> = nodes.iter().map(|(id, _)| (*id, endpoints.clone())).collect();
-        let (mut group, window) = (Group::default(), Arc::new(OnceLock::new()));
-        for (id, container) in nodes {
-            let container = container
-                .unwrap_or_else(|| Container::create(act, &mut EntropyRng(entropy.clone())));
-            let identity = container.identity();
-            let (serial, key) = (identity.serial().to_string(), identity.key().to_spki_der());
-            let subject = ContainerSubject { node: id.0, serial: &serial, key: &key };
-            let chain = ca.certify_container(&subject, validity).map_err(failed)?;
-            let chain =
-                pki::container_chain(Pem::new("chain", chain.as_bytes())).map_err(failed)?;
-            let setup = Setup {
-                id,
-                members: members.clone(),
-                replaces: Vec::new(),
-                hosting,
-                ca: ca.ca().clone(),
-                vendor_roots: Vec::new(),
-                limits: LIMITS,
-                snapshots: Snapshots::default(),
-                engine: ENGINE,
-                data: None,
-                proxies: Vec::new(),
-            };
-            let first = window.clone();
-            let world = World {
-                clock: clock.clone(),
-                entropy: entropy.clone(),
-                boot: boot_id(),
-                disk: Platter::new().open(),
-                container,
-                enrolled: Arc::new(Chain(chain)),
-                dial: Arc::new(RefusingDialer),
-                client_dial: None,
-                accounts: None,
-                metrics: Arc::new(Metrics::new(ENGINE)),
-                certificates: Certificates::none(),
-                onlooker: Box::new(move |window| drop(first.set(window))),
-            };
-            let mut seed = [0; 8];
-            entropy.fill(&mut seed);
-            group.add(setup, world, u64::from_le_bytes(seed));
-        }
-        let (clients, incoming) = queue(Handle::current());
-        let running =
-            group.serve(Box::new(incoming), None, Box::pin(pending()), Box::pin(pending()));
-        Ok((Self { clients, window }, running))
+/// Enrolls the nodes under a temporary CA. A node without a container gets a new one. The nodes
+/// run in the returned future, which ends only if they fail. The handle is the only way to reach
+/// them.
+///
+/// # Errors
+/// A certificate cannot be issued.
+pub fn isolated(
+    nodes: [(NodeId, Option<Container>); 3],
+    act: ActId,
+    hosting: Hosting,
+    Machine { clock, entropy, .. }: Machine,
+) -> Result<(Local, impl Future<Output = Result<(), HostError>>), HostError> {
+    let validity = Validity::starting(enrollment::unix(clock.wall()), Duration::from_hours(24));
+    let ca = Authority::create("Trine rehearsal CA", validity).map_err(failed)?;
+    let endpoints = Endpoints { peer: ADDRESS.into(), client: ADDRESS.into() };
+    let members: Vec<_> = nodes.iter().map(|(id, _)| (*id, endpoints.clone())).collect();
+    let (mut group, local) = (Group::default(), Local::default());
+    for (id, container) in nodes {
+        let container =
+            container.unwrap_or_else(|| Container::create(act, &mut EntropyRng(entropy.clone())));
+        let identity = container.identity();
+        let (serial, key) = (identity.serial().to_string(), identity.key().to_spki_der());
+        let subject = ContainerSubject { node: id.0, serial: &serial, key: &key };
+        let chain = ca.certify_container(&subject, validity).map_err(failed)?;
+        let chain = pki::container_chain(Pem::new("chain", chain.as_bytes())).map_err(failed)?;
+        let setup = Setup {
+            id,
+            members: members.clone(),
+            replaces: Vec::new(),
+            hosting,
+            ca: ca.ca().clone(),
+            vendor_roots: Vec::new(),
+            limits: LIMITS,
+            snapshots: Snapshots::default(),
+            engine: ENGINE,
+            data: None,
+            proxies: Vec::new(),
+            sync: Default::default(),
+        };
+        let world = World {
+            clock: clock.clone(),
+            entropy: entropy.clone(),
+            boot: boot_id(),
+            disk: Platter::new().open(),
+            container,
+            enrolled: Arc::new(Chain(chain)),
+            dial: Arc::new(RefusingDialer),
+            client_dial: None,
+            accounts: None,
+            metrics: Arc::new(Metrics::new(ENGINE)),
+            certificates: Certificates::none(),
+            onlooker: local.onlooker(),
+        };
+        let mut seed = [0; 8];
+        entropy.fill(&mut seed);
+        group.add(setup, world, u64::from_le_bytes(seed));
     }
-
-    /// Opens an operator's connection to the leader.
-    ///
-    /// # Errors
-    /// The nodes have stopped.
-    pub async fn connect(&self) -> io::Result<DuplexStream> {
-        let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
-        let identity = Identity::new(Role::Operator, "rehearsal").ok();
-        let peer = Peer { address: Ipv4Addr::LOCALHOST.into(), identity, certificate: None };
-        let sent = self.clients.send(Connection::new(theirs, peer)).await;
-        sent.map(|()| ours).map_err(|_| io::ErrorKind::ConnectionRefused.into())
-    }
-
-    /// Reads the ledger of one of the nodes, once that is up.
-    pub fn look<T>(&self, look: impl FnOnce(&ledger::Ledger) -> T) -> Option<T> {
-        Some(self.window.get()?.view().look(look))
-    }
+    let (_, no_clients) = queue(Handle::current());
+    let clients = local.listener(Box::new(no_clients));
+    Ok((local, group.serve(clients, None, Box::pin(pending()), Box::pin(pending()))))
 }
 
 fn failed(error: impl ToString) -> NodeError {

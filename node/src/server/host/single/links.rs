@@ -16,7 +16,7 @@ use crate::peer::pool::{Dial, Dialing};
 /// Connections that a node has yet to accept.
 const BACKLOG: usize = 64;
 /// Bytes in flight in each direction between two nodes.
-pub(super) const BUFFER_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 /// The sender of connections to one listener of one node.
 pub(super) type Queue = mpsc::Sender<Connection>;
