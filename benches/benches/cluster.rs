@@ -140,7 +140,8 @@ async fn fill(cluster: &DevCluster) -> Result<(), Failure> {
     let authority = authority::open_authority(&dir)?;
     for holder in 1..=HOLDERS {
         let identity = pki::Identity::new(pki::Role::Application, &format!("holder-{holder}"));
-        let (identity, day) = (identity.map_err(Failure::usage)?, authority::validity(1, &WORLD));
+        let identity = identity.map_err(Failure::usage)?;
+        let day = authority::validity(&authority, 1, &WORLD);
         let stem =
             dir.join(authority::issue(&authority, &dir, &identity, &[], day, Existing::Keep)?);
         let pair = Pair { cert: stem.with_extension("pem"), key: stem.with_extension("key") };

@@ -10,7 +10,9 @@ mod revoke;
 
 use std::path::{Path, PathBuf};
 
-use admin::authority::{create_authority, issue, open_authority, unix_time, validity, write_pair};
+use admin::authority::{
+    DAYS_MAX, create_authority, days_parser, issue, open_authority, unix_time, validity, write_pair,
+};
 use admin::certificates;
 use admin::terminal::Tone;
 use admin::world::World;
@@ -19,8 +21,8 @@ use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::Existing;
-use license::product::WallTime;
 use pki::{Authority, Identity, Profile, Role};
+use plan::PlanDir;
 use serde::Serialize;
 
 use super::Call;
@@ -73,7 +75,7 @@ struct Init {
     #[arg(long, default_value = "Trine cluster CA")]
     name: String,
     /// How long the CA is valid
-    #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    #[arg(long, default_value_t = DAYS_MAX, value_parser = days_parser())]
     days: u32,
 }
 
@@ -145,7 +147,7 @@ Examples:
         #[command(flatten)]
         terms: IssueTerms,
     },
-    /// For enrolling nodes without ca.key, for ten years: writes enroller.pem and .key
+    /// For enrolling nodes without ca.key: writes enroller.pem and .key
     #[command(after_help = "\
 Examples:
   trine pki issue enroller")]
@@ -154,9 +156,9 @@ Examples:
 
 #[derive(Debug, Args)]
 struct IssueTerms {
-    /// How long it is valid
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-    days: u32,
+    /// How long it is valid [default: as long as the CA, or the --days of its plan]
+    #[arg(long, value_parser = days_parser())]
+    days: Option<u32>,
     #[command(flatten)]
     place: Place,
 }
@@ -225,7 +227,7 @@ impl Init {
             Existing::forced(self.place.force),
             world,
         )?;
-        written(&self.place.dir, "ca", "authority".to_owned(), self.days, &authority, world)
+        written(&self.place.dir, "ca", "authority".to_owned(), &authority)
     }
 }
 
@@ -244,10 +246,11 @@ impl Issue {
             Whom::Enroller(place) => return place.issue_enroller(world),
         };
         let (dir, existing) = (&terms.place.dir, Existing::forced(terms.place.force));
-        let (identity, validity) = (identity.map_err(Failure::usage)?, validity(terms.days, world));
+        let identity = identity.map_err(Failure::usage)?;
         let authority = terms.place.open_to_issue(&identity.file_stem())?;
+        let validity = validity(&authority, terms.days.unwrap_or(default_days(dir)?), world);
         let files = issue(&authority, dir, &identity, &hosts, validity, existing)?;
-        written(dir, &files, identity.to_string(), terms.days, &authority, world)
+        written(dir, &files, identity.to_string(), &authority)
     }
 }
 
@@ -265,30 +268,31 @@ impl Place {
     }
 
     fn issue_enroller(&self, world: &World) -> Result<Written, Failure> {
-        let (profile, days) = (Profile::enroller(), admin::enroll::DAYS);
-        let authority = self.open_to_issue("enroller")?;
-        let issued =
-            authority.issue_for(&profile, validity(days, world)).map_err(Failure::usage)?;
+        let (profile, authority) = (Profile::enroller(), self.open_to_issue("enroller")?);
+        let validity = validity(&authority, DAYS_MAX, world);
+        let issued = authority.issue_for(&profile, validity).map_err(Failure::usage)?;
         write_pair(&self.dir, "enroller", &issued, Existing::forced(self.force))?;
-        written(&self.dir, "enroller", profile.uri(), days, &authority, world)
+        written(&self.dir, "enroller", profile.uri(), &authority)
     }
+}
+
+/// The lifetime of certificates from the CA in `dir`, unless a command names one.
+fn default_days(dir: &Path) -> Result<u32, Failure> {
+    PlanDir::owning(dir).map_or(Ok(DAYS_MAX), PlanDir::days)
 }
 
 fn written(
     dir: &Path,
     stem: &str,
     identity: String,
-    days: u32,
     authority: &Authority,
-    world: &World,
 ) -> Result<Written, Failure> {
-    let until = validity(days, world).not_after.as_secs();
-    let until = i64::try_from(until).unwrap_or(i64::MAX).saturating_mul(1_000);
+    let filed = certificates::read(&dir.join(format!("{stem}.pem")), stem.to_owned(), false)?;
     Ok(Written {
         identity,
-        certificate: dir.join(format!("{stem}.pem")),
         key: dir.join(format!("{stem}.key")),
-        expires: show_date(WallTime(until)),
+        expires: show_date(filed.expires()),
+        certificate: filed.path,
         ca_fingerprint: license::key::fingerprint(&authority.ca().digest()),
     })
 }

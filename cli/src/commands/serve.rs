@@ -95,8 +95,8 @@ struct WriteCredentials {
     /// Where to write the file [default: NAME.credentials]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Issue a new certificate that lasts so long; from 365 days on, it is renewed [default: 3650]
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    /// Issue a new certificate that lasts so long; from 365 days on, it is renewed [default: 36500]
+    #[arg(long, value_parser = admin::authority::days_parser())]
     days: Option<u32>,
     /// Overwrite an existing file
     #[arg(long)]

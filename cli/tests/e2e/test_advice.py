@@ -26,7 +26,7 @@ class Advised(Site):
         hosts = ("--nodes=127.0.0.11,127.0.0.12,127.0.0.13", "--port", self.port)
         past = {"FAKETIME": "-355d", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "LD_PRELOAD": FAKETIME}
         plan = ("cluster", "plan", *hosts, "--vendor-root", self.vendor_root, "--dir", PLAN)
-        self.run(*plan, env=self.env | past)
+        self.run(*plan, "--days=365", env=self.env | past)
         for node in NODES:
             self.install(node)
             stack.callback(self.serve(node).kill)

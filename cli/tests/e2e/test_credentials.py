@@ -22,15 +22,15 @@ CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE----
 
 
 class Aged(Site):
-    """A running cluster whose plan was made 300 days ago."""
+    """A running cluster whose plan was made 300 days ago, with certificates of one year."""
 
-    def __init__(self, home, stack):
+    def __init__(self, home, stack, day=-300, flags=("--days=365",)):
         super().__init__(home, stack, home / "vendor")
         self.pki, self.nodes = self.dir / "pki", {}
         self.bare_env = self.env = self.env | {"TRINE_VENDOR_PASSPHRASE": "development"}
         self.run("vendor", "init", "--dir", "vendor", "--name", "Acme", "--firm", 6000010)
-        hosts = ("--nodes=127.0.0.11,127.0.0.12,127.0.0.13", "--port", self.port)
-        self.run("cluster", "plan", *hosts, "--vendor-root", self.vendor_root, env=self.on(-300))
+        hosts = ("--nodes=127.0.0.11,127.0.0.12,127.0.0.13", "--port", self.port, *flags)
+        self.run("cluster", "plan", *hosts, "--vendor-root", self.vendor_root, env=self.on(day))
         for node in NODES:
             self.install(node)
             self.restart(node)

@@ -11,6 +11,15 @@ use pki::{Authority, ContainerSubject, Identity, Issued, Profile, Role, UnixTime
 use crate::certificates::PemFile;
 use crate::world::World;
 
+/// The default lifetime of a CA and of what it signs, and the longest: 100 years. No node has the
+/// CA's key, so a certificate that expired sooner would stop a site that nobody attends to.
+pub const DAYS_MAX: u32 = 36_500;
+
+/// Parses a lifetime in days.
+pub fn days_parser() -> clap::builder::RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=i64::from(DAYS_MAX))
+}
+
 /// The role of a credentials file or a token.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum ClientRole {
@@ -43,7 +52,8 @@ pub fn create_authority(
     existing: Existing,
     world: &World,
 ) -> Result<Authority, Failure> {
-    let authority = Authority::create(name, validity(days, world)).map_err(Failure::usage)?;
+    let validity = Validity::starting(unix_time(world), period(days));
+    let authority = Authority::create(name, validity).map_err(Failure::usage)?;
     files::private_dir("CA directory", dir)?;
     files::ignore_keys_in_git(dir)?;
     write_pair(dir, "ca", authority.pem(), existing)?;
@@ -95,9 +105,14 @@ pub fn check_spelling(dir: &Path, stem: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A validity period of `days` that starts now.
-pub fn validity(days: u32, world: &World) -> Validity {
-    Validity::starting(unix_time(world), Duration::from_secs(u64::from(days) * 24 * 60 * 60))
+/// From now for `days`, or until the CA expires if that is sooner.
+pub fn validity(authority: &Authority, days: u32, world: &World) -> Validity {
+    authority.validity(unix_time(world), period(days))
+}
+
+/// So many days.
+pub fn period(days: u32) -> Duration {
+    Duration::from_hours(24) * days
 }
 
 /// The current time, as certificates count it.
@@ -136,15 +151,14 @@ pub fn certify(
     authority: &Authority,
     dir: &Path,
     request: &EnrollmentRequest,
-    days: u32,
     existing: Existing,
     world: &World,
 ) -> Result<PathBuf, Failure> {
     let container = request.container();
     let (serial, key) = (container.serial().to_string(), container.key().to_spki_der());
     let subject = ContainerSubject { node: request.node().0, serial: &serial, key: &key };
-    let chain =
-        authority.certify_container(&subject, validity(days, world)).map_err(Failure::usage)?;
+    let validity = validity(authority, DAYS_MAX, world);
+    let chain = authority.certify_container(&subject, validity).map_err(Failure::usage)?;
     let path = container_file(dir, request);
     files::write("certificate", &path, chain.as_bytes(), Access::Shared, existing)?;
     Ok(path)

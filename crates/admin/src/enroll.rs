@@ -12,12 +12,10 @@ use serde::Serialize;
 use trine_client::{Endpoint, Options};
 use wire::v2::GetEnrollmentReply;
 
+use crate::authority::{DAYS_MAX, period};
 use crate::certificates::PemFile;
 use crate::connection::Connection;
 use crate::context::Target;
-
-/// A container lives as long as its node, and its certificate admits nobody.
-pub const DAYS: u32 = 3_650;
 
 /// Includes two syncs on the node's disk.
 const ANSWER_WITHIN: Duration = Duration::from_secs(15);
@@ -76,7 +74,7 @@ pub async fn enroll_node(
         return Err(Failure::refused("CONTAINER_CHANGED", message)
             .next("find out who replaced it; to accept it, run `trine cluster enroll --force`"));
     }
-    let pem = certify(&request, DAYS, now, enroller)?;
+    let pem = certify(&request, DAYS_MAX, now, enroller)?;
     let chain = pki::container_chain(Pem::new("the new chain", pem.as_bytes()));
     let same_signer = chain.map_err(Failure::failed)?.get(1..) == stored.chain.get(1..);
     let changed = force || !stored.valid || !same_signer;
@@ -106,7 +104,7 @@ pub fn certify(
     let container = request.container();
     let (serial, key) = (container.serial().to_string(), container.key().to_spki_der());
     let subject = ContainerSubject { node: request.node().0, serial: &serial, key: &key };
-    let validity = Validity::starting(unix(now), Duration::from_hours(24) * days);
+    let validity = Validity::starting(unix(now), period(days));
     enroller.certify_container(&subject, validity).map_err(Failure::usage)
 }
 

@@ -1,7 +1,6 @@
 //! Renews the certificates in a CA's directory for their existing keys.
 
 use std::path::Path;
-use std::time::Duration;
 
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
@@ -31,7 +30,7 @@ pub fn renew_due(
     now: UnixTime,
     wanted: impl Fn(&Identity, &Filed) -> bool,
 ) -> Result<Vec<Renewal>, Failure> {
-    let lifetime_min = Duration::from_hours(24 * u64::from(min_days));
+    let lifetime_min = crate::authority::period(min_days);
     let mut renewals = Vec::new();
     for filed in certificates::all(dir)? {
         let old = &filed.certificate;

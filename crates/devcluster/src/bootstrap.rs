@@ -18,7 +18,7 @@ use trine_client::{CallError, Endpoint, Reason};
 use vendor::directory::{self, VendorDir};
 use wire::v1;
 
-use super::{CERTIFICATE_DAYS, DevCluster, FIRM, PASSPHRASE, Server};
+use super::{DevCluster, FIRM, PASSPHRASE, Server};
 
 /// How long one answer may take while a cluster forms and elects.
 const FORMING_MAX: Duration = Duration::from_secs(15);
@@ -91,8 +91,7 @@ impl DevCluster {
             let config = Config::load(&self.layout().config(server)).map_err(Failure::usage)?;
             if !config.tls.container.exists() {
                 let request = server::node::ask(&config).await?;
-                let (days, anew) = (CERTIFICATE_DAYS, Existing::Replace);
-                authority::certify(&authority, &pki, &request, days, anew, &self.world)?;
+                authority::certify(&authority, &pki, &request, Existing::Replace, &self.world)?;
             }
         }
         Ok(())

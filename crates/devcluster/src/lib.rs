@@ -465,7 +465,7 @@ fn make_certificates(layout: &Layout, world: &World) -> Result<(), Failure> {
     for identity in (1..=3).map(Identity::node).chain(clients) {
         let identity = identity.map_err(Failure::usage)?;
         if !with_ending(&dir.join(identity.file_stem()), "pem").exists() {
-            let validity = authority::validity(CERTIFICATE_DAYS, world);
+            let validity = authority::validity(&authority, CERTIFICATE_DAYS, world);
             authority::issue(&authority, &dir, &identity, &[], validity, anew)?;
         }
     }

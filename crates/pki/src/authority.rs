@@ -75,7 +75,9 @@ pub enum AuthorityError {
         name: String,
     },
     /// The dates cannot be written, or end before they begin.
-    #[error("the validity asked for ends before it begins, or lies outside the years 1970 to 9999")]
+    #[error(
+        "the validity ends before it begins, or lies outside the years 1970 to 9999; check this machine's clock, and that the CA has not expired"
+    )]
     Validity,
     /// A file does not hold what it should.
     #[error(transparent)]
@@ -196,6 +198,13 @@ impl Authority {
     /// The certificate that all others trust.
     pub fn ca(&self) -> &Ca {
         &self.ca
+    }
+
+    /// Like [`Validity::starting`], but it ends with this CA at the latest.
+    pub fn validity(&self, now: UnixTime, period: Duration) -> Validity {
+        let asked = Validity::starting(now, period);
+        let not_after = self.ca.expires().map_or(asked.not_after, |own| own.min(asked.not_after));
+        Validity { not_after, ..asked }
     }
 
     /// The authority's own certificate and key, to be kept.

@@ -30,7 +30,7 @@ pub struct Enroller {
     issuer: Issuer<'static, KeyPair>,
     /// Its own certificate and those of its issuers.
     path_pem: String,
-    /// When the enroller certificate ends; `None` for a CA.
+    /// When its own certificate ends.
     expires: Option<UnixTime>,
 }
 
@@ -69,7 +69,7 @@ impl Enroller {
         })
     }
 
-    /// Certifies a container, at most until the enroller certificate expires. Returns the
+    /// Certifies a container, at most until the signer's certificate expires. Returns the
     /// chain as PEM, the container's certificate first.
     pub fn certify_container(
         &self,
@@ -86,7 +86,7 @@ impl Enroller {
 impl From<Authority> for Enroller {
     fn from(authority: Authority) -> Self {
         let path_pem = authority.pem().certificate_pem.clone();
-        Self { issuer: authority.issuer, path_pem, expires: None }
+        Self { expires: authority.ca().expires(), issuer: authority.issuer, path_pem }
     }
 }
 

@@ -86,9 +86,7 @@ impl Authority {
     /// end later.
     pub fn renew(&self, old: &Summary, now: UnixTime) -> Result<Option<Summary>, AuthorityError> {
         let lifetime = old.lifetime().as_secs();
-        let end = Duration::from_secs(now.as_secs().saturating_add(lifetime));
-        let end = UnixTime::since_unix_epoch(end);
-        let not_after = self.ca().expires().map_or(end, |own| own.min(end));
+        let not_after = self.validity(now, old.lifetime()).not_after;
         let is_valid = verify_client(std::slice::from_ref(self.ca()), &old.der, &[], now).is_ok();
         let (Ok(identity), Some(parsed), true) =
             (&old.identity, x509(&old.der), is_valid && not_after > old.expires)

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin::authority::{DAYS_MAX, period};
 use admin::certificates::{self, Filed, PemFile};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
@@ -29,23 +30,23 @@ pub(crate) struct Subject {
     /// The name of its files, as `trine pki` has it.
     pub(crate) stem: String,
     profile: Profile,
-    /// How long a new certificate lasts.
+    /// How long a new certificate lasts, unless its CA ends sooner.
     period: Duration,
 }
 
 impl Subject {
-    pub(crate) fn new(role: Role, name: &str, hosts: &[String]) -> Result<Self, Failure> {
-        Self::of(&Identity::new(role, name).map_err(Failure::usage)?, hosts)
-    }
-
     pub(crate) fn of(identity: &Identity, hosts: &[String]) -> Result<Self, Failure> {
         let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
         let profile = Profile::new(identity, &hosts).map_err(Failure::usage)?;
-        Ok(Self { stem: identity.file_stem(), profile, period: YEAR })
+        Ok(Self { stem: identity.file_stem(), profile, period: period(DAYS_MAX) })
+    }
+
+    pub(crate) fn lasting(self, days: u32) -> Self {
+        Self { period: period(days), ..self }
     }
 
     pub(crate) fn enroller() -> Self {
-        Self { stem: "enroller".to_owned(), profile: Profile::enroller(), period: YEAR }
+        Self { stem: "enroller".to_owned(), profile: Profile::enroller(), period: period(DAYS_MAX) }
     }
 }
 
@@ -116,7 +117,7 @@ impl Certificates {
         if self.dir.exists() {
             return Ok(());
         }
-        let validity = Validity::starting(self.now, 10 * YEAR);
+        let validity = Validity::starting(self.now, period(DAYS_MAX));
         let authority = Authority::create("Trine cluster CA", validity).map_err(Failure::failed)?;
         let draft = self.draft();
         draft.write("ca", "key", &authority.pem().key_pem)?;
@@ -195,14 +196,22 @@ impl Certificates {
         remove(&self.dir.join(BOTH_CAS))
     }
 
-    /// The operators and applications whose certificates are in use. One that was issued for
-    /// less than a year, or has more than that left, keeps its end.
-    pub(crate) fn clients(&self) -> Result<Vec<Subject>, Failure> {
+    /// The operators and applications whose certificates are in use. One that lasts as long as the
+    /// CA gets `days`. Another keeps its end if it was issued for less than a year, or has more
+    /// than that left.
+    pub(crate) fn clients(&self, days: u32) -> Result<Vec<Subject>, Failure> {
+        let ca = certificates::read(&self.path("ca", "pem"), String::new(), false)?.certificate;
         let mut clients = Vec::new();
         for Filed { certificate, .. } in certificates::live_clients(&self.dir, self.now)? {
             let Ok(identity) = &certificate.identity else { continue };
             let left = Duration::from_secs(certificate.expires.as_secs() - self.now.as_secs());
-            let period = if certificate.lifetime() < YEAR { left } else { left.max(YEAR) };
+            let period = if certificate.expires >= ca.expires {
+                period(days)
+            } else if certificate.lifetime() < YEAR {
+                left
+            } else {
+                left.max(YEAR)
+            };
             clients.push(Subject { period, ..Subject::of(identity, &[])? });
         }
         Ok(clients)
@@ -239,7 +248,8 @@ impl Certificates {
         ["key", "csr", "ext"].into_iter().try_for_each(|ending| remove(&self.path(stem, ending)))
     }
 
-    fn set_aside(&self, stem: &str) -> Result<(), Failure> {
+    /// Makes room for a new certificate for the same key.
+    pub(crate) fn set_aside(&self, stem: &str) -> Result<(), Failure> {
         let path = self.path(stem, "pem");
         if path.exists() {
             certificates::keep(&self.dir, &certificates::read(&path, stem.to_owned(), false)?)?;
@@ -306,9 +316,7 @@ impl Certificates {
             let ca_key = PemFile::read("key", &self.path("ca", "key"))?;
             let key = Pem::new(stem, request.key_pem.as_bytes());
             let issued = Authority::from_pem(ca.pem(), ca_key.pem())
-                .and_then(|ca| {
-                    ca.issue_for_key(profile, key, Validity::starting(self.now, *period))
-                })
+                .and_then(|ca| ca.issue_for_key(profile, key, ca.validity(self.now, *period)))
                 .map_err(Failure::usage)?;
             return self.write(stem, "pem", &issued.certificate_pem).map(|()| None);
         }

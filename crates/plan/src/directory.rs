@@ -75,6 +75,9 @@ impl PlanDir<'_> {
         let lock = self.exists().then(|| self.lock()).transpose()?;
         let old = self.spec()?;
         let new_id = checksum(format!("{} {} {:?}", now.0, std::process::id(), self.0));
+        if inputs.days.is_some() && (external.is_some() || self.has_external_ca()) {
+            return Err(lifetime_is_external());
+        }
         let spec = Spec::new(inputs, old.as_ref(), new_id)?;
         // Refuses invalid names before anything is written.
         spec.subjects(&self.certificates(now))?;
@@ -92,7 +95,25 @@ impl PlanDir<'_> {
             _ if old.is_none() => certificates.create_ca()?,
             _ => {}
         }
+        if old.is_some_and(|old| old.days() != spec.days()) {
+            for subject in spec.subjects(&certificates)? {
+                // A revoked one needs a new key too, which it gets below.
+                if !certificates.is_revoked(&subject)? {
+                    certificates.set_aside(&subject.stem)?;
+                }
+            }
+        }
         self.write_all(&spec, now)
+    }
+
+    /// How long the plan's new certificates last, unless its CA ends sooner.
+    pub fn days(self) -> Result<u32, Failure> {
+        Ok(self.load()?.days())
+    }
+
+    /// Whether it holds a plan without its CA's key.
+    pub fn has_external_ca(self) -> bool {
+        self.exists() && !self.pki().join("ca.key").exists()
     }
 
     /// Saves `spec`, issues what it lacks and writes every derived file. Needs the lock.
@@ -128,7 +149,8 @@ impl PlanDir<'_> {
         planned.credentials = Some(first);
         let mut files = self.credentials_files()?;
         // A rotation covers those whose first file came from elsewhere, such as a single server.
-        for client in if self.is_rotating() { certificates.clients()? } else { Vec::new() } {
+        let clients = self.is_rotating().then(|| certificates.clients(spec.days())).transpose()?;
+        for client in clients.unwrap_or_default() {
             if client.stem != spec.operator()?.stem
                 && files.iter().all(|it| it.1.stem != client.stem)
             {
@@ -176,11 +198,19 @@ impl PlanDir<'_> {
     }
 
     /// Writes the credentials file of a client, with its existing certificate unless that
-    /// is revoked.
-    pub fn credentials(self, identity: &Identity, now: WallTime) -> Result<Planned, Failure> {
+    /// is revoked or `days` is given.
+    pub fn credentials(
+        self,
+        identity: &Identity,
+        days: Option<u32>,
+        now: WallTime,
+    ) -> Result<Planned, Failure> {
+        if days.is_some() && self.has_external_ca() {
+            return Err(lifetime_is_external());
+        }
         let _lock = self.lock()?;
         let (spec, certificates) = (self.load()?, self.certificates(now));
-        let subject = Subject::of(identity, &[])?;
+        let subject = Subject::of(identity, &[])?.lasting(days.unwrap_or(spec.days()));
         let name = subject.stem.strip_prefix("application-").unwrap_or(&subject.stem);
         let file = self.0.join(format!("{name}.credentials"));
         let is_taken =
@@ -192,6 +222,9 @@ impl PlanDir<'_> {
         let mut planned = Planned::default();
         if certificates.retire_if_revoked(&subject)? {
             planned.replaced_revoked.push(subject.stem.clone());
+        }
+        if days.is_some() {
+            certificates.set_aside(&subject.stem)?;
         }
         if let Some(request) = certificates.ensure(&subject)? {
             return Ok(Planned { requests: vec![request], ..planned });
@@ -346,6 +379,10 @@ impl PlanDir<'_> {
         files::write("file", &path, bytes.as_ref(), Access::Secret, Existing::Replace)?;
         Ok(path)
     }
+}
+
+fn lifetime_is_external() -> Failure {
+    Failure::usage("your own CA decides how long its certificates last").next("leave out --days")
 }
 
 /// Returns the files that were written. An expired or revoked certificate is skipped.

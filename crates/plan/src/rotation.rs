@@ -138,7 +138,7 @@ impl PlanDir<'_> {
         }
         let mut planned = Planned::default();
         let mut subjects = spec.subjects(next)?;
-        for client in current.clients()? {
+        for client in current.clients(spec.days())? {
             if subjects.iter().all(|subject| subject.stem != client.stem) {
                 subjects.push(client);
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
+use admin::authority::DAYS_MAX;
 use admin::context::{Credential, Pair, Target};
 use admin::sync::SyncArgs;
 use balancer::keepalived::Cidr;
@@ -11,7 +12,7 @@ use common::failure::Failure;
 use common::files;
 use common::sync::SyncSettings;
 use license::trust::VendorRoot;
-use pki::Role;
+use pki::{Identity, Role};
 use serde::{Deserialize, Serialize};
 use trine_client::Endpoint;
 
@@ -42,6 +43,8 @@ pub struct Inputs {
     pub operator: Option<String>,
     /// The first application's name.
     pub application: Option<String>,
+    /// How long certificates last.
+    pub days: Option<u32>,
     /// The certificates of an external CA.
     pub ca: Option<PathBuf>,
     /// What changes about the single server that the plan grows from.
@@ -117,6 +120,9 @@ pub(crate) struct Spec {
     pub(crate) router_id: u8,
     pub(crate) operator: String,
     pub(crate) application: String,
+    /// How long certificates last; `None` for as long as the CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    days: Option<u32>,
     /// In the text form.
     pub(crate) vendor_root: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -201,6 +207,7 @@ impl Spec {
                 .application
                 .or(old.map(|old| old.application.clone()))
                 .unwrap_or("app".into()),
+            days: inputs.days.or(old.and_then(|old| old.days)).filter(|days| *days < DAYS_MAX),
             origin,
             source: old
                 .and_then(|old| old.source)
@@ -285,8 +292,17 @@ impl Spec {
         names.flatten().chain(self.names.clone()).chain(earlier).collect()
     }
 
+    pub(crate) fn days(&self) -> u32 {
+        self.days.unwrap_or(DAYS_MAX)
+    }
+
+    fn subject(&self, role: Role, name: &str, hosts: &[String]) -> Result<Subject, Failure> {
+        let identity = Identity::new(role, name).map_err(Failure::usage)?;
+        Ok(Subject::of(&identity, hosts)?.lasting(self.days()))
+    }
+
     pub(crate) fn node(&self, id: u64, host: &Host) -> Result<Subject, Failure> {
-        Subject::new(Role::Peer, &format!("node-{id}"), &self.names_of(host))
+        self.subject(Role::Peer, &format!("node-{id}"), &self.names_of(host))
     }
 
     pub(crate) fn node_subjects(&self) -> Result<Vec<Subject>, Failure> {
@@ -294,11 +310,11 @@ impl Spec {
     }
 
     pub(crate) fn operator(&self) -> Result<Subject, Failure> {
-        Subject::new(Role::Operator, &self.operator, &[])
+        self.subject(Role::Operator, &self.operator, &[])
     }
 
     pub(crate) fn application(&self) -> Result<Subject, Failure> {
-        Subject::new(Role::Application, &self.application, &[])
+        self.subject(Role::Application, &self.application, &[])
     }
 
     /// Every certificate that the plan needs.

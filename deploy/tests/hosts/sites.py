@@ -91,13 +91,13 @@ class Site(Lab):
         for number, host in zip(numbers, hosts, strict=False):
             self.install(host, f"{role}-{number}")
 
-    def create(self, nodes, balancers=()):
+    def create(self, nodes, balancers=(), plan_flags=""):
         """The commands of docs/operate/install.md, and a license."""
         self.nodes, self.balancers = list(nodes), list(balancers)
         flags = f"--nodes {addresses(nodes)} --vendor-root vendor.root"
         if balancers:
             flags += f" --balancers {addresses(balancers)} --virtual-ip {VIRTUAL_IP}"
-        self.operator.run(f"trine cluster plan {flags}")
+        self.operator.run(f"trine cluster plan {flags} {plan_flags}")
         self.install_all("node", nodes)
         self.install_all("balancer", balancers)
         self.operator.run("trine cluster form")

@@ -100,7 +100,7 @@ def test_the_manual_installation_and_the_agent():
         operator.run(f"export TRINE_CONTEXT=cluster/context.toml\n{issue}")
         copy(operator, "agent.token", desk)
         copy(operator, "pki/ca.pem", desk, "ca.pem")
-        desk.run(block("integrate/agent.md", "enable --now trine-agent"))
+        desk.run(block("integrate/agent.md", "TRINE_TOKEN_FILE"))
         seat = "sudo -u nobody env TRINE_HOST=%s trine run cad -- true"
         eventually(lambda: desk.succeeds(seat % "localhost"))
         reboot([*hosts, desk])

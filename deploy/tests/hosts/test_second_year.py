@@ -1,4 +1,4 @@
-"""Fourteen months of a planned cluster, operated with the manual's commands.
+"""Fourteen months of a planned cluster that asks for one-year certificates, by the manual.
 
 Every host's wall clock is shifted by a preloaded library. systemd keeps the real time, so each
 simulated day starts the units of the enabled timers.
@@ -73,15 +73,13 @@ class Year:
         self.vault.write("/etc/trine/notify.env", settings, 600)
         self.vault.run("systemctl enable --now trine-notify")
 
-        agent = block("integrate/agent.md", "enable --now trine-agent")
+        agent = block("integrate/agent.md", "TRINE_TOKEN_FILE")
         self.issue_token()
         self.vault.write("ca.pem", self.operator.read("cluster/pki/ca.pem"))
         self.vault.run(agent.replace("licenses.example.com", addresses(self.nodes)))
 
         self.type(block("integrate/agent.md", "trine cluster credentials"), self.desk)
-        credentials = "TRINE_CREDENTIALS=/var/lib/trine-agent/agent.credentials\n"
-        self.desk.write("/etc/trine/agent.env", credentials)
-        self.desk.run("systemctl enable --now trine-agent")
+        self.desk.run(block("integrate/agent.md", "TRINE_CREDENTIALS=/var/lib/trine-agent"))
         self.hand_out_application()
 
     def live(self, day, findings=()):
@@ -140,7 +138,7 @@ def test_fourteen_months_need_only_the_manual(tmp_path):
         data = "/var/lib/trine/node"
         year.nodes[0].run(f"mkdir -p {data}; mount -t tmpfs -o mode=755 tmpfs {data}")
         year.nodes[0].run(f"mkdir -m 700 {data}/lost+found")
-        site.create(year.nodes)
+        site.create(year.nodes, plan_flags="--days 365")
         site.operator.run("mv cluster/backup.key .")
         year.set_up_services()
         first = site.operator.read("cluster/pki/backup-nightly.pem")
@@ -152,7 +150,7 @@ def test_fourteen_months_need_only_the_manual(tmp_path):
 
         year.live(360, [("CREDENTIAL_ENDING", "token app:agent=ws7")])
         year.issue_token()
-        agent = block("integrate/agent.md", "enable --now trine-agent")
+        agent = block("integrate/agent.md", "TRINE_TOKEN_FILE")
         [install] = [line for line in agent.splitlines() if "-o trine-agent" in line]
         year.vault.run(install)
 

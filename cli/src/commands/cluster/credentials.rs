@@ -19,13 +19,17 @@ use super::plan::{quoted, show_requests, tell_replaced};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine cluster credentials render-farm")]
+  trine cluster credentials render-farm
+  trine cluster credentials contractor --days 90")]
 pub(super) struct Credentials {
     /// The application's name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
     name: String,
     /// What the holder may do
     #[arg(long, value_enum, default_value = "application")]
     role: ClientRole,
+    /// Issue a new certificate that lasts so long [default: as long as the CA, or the plan's --days]
+    #[arg(long, value_parser = admin::authority::days_parser())]
+    days: Option<u32>,
     /// The directory from `trine cluster plan`
     #[arg(long, default_value = "cluster", value_name = "DIR")]
     dir: PathBuf,
@@ -36,7 +40,7 @@ impl Credentials {
         let identity = self.role.identity(&self.name)?;
         let plan = PlanDir(&self.dir);
         plan.follow_revocations().await?;
-        let planned = plan.credentials(&identity, call.world.wall_time())?;
+        let planned = plan.credentials(&identity, self.days, call.world.wall_time())?;
         tell_replaced(call, &planned);
         call.console.result(&planned, |page| match &planned.credentials {
             Some(file) => page.line(format_args!(

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin::authority::DAYS_MAX;
 use admin::context::{Purpose, Target};
-use admin::terminal::Page;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -77,24 +77,13 @@ impl Form {
                     page.line("Compare the fingerprints with those printed on the nodes.");
                 }
                 page.line(format_args!("Next: {next}"));
-                show_renewal(page, plan);
+                if plan.has_external_ca() || plan.days().is_ok_and(|days| days < DAYS_MAX) {
+                    page.line(
+                        "Set up the renewal of certificates: see docs/operate/certificates.md",
+                    );
+                }
             }
         })?;
         Ok(Exit::Done)
     }
-}
-
-/// The timer runs where the CA's key is, so no bundle can set it up.
-fn show_renewal(page: &mut Page, plan: PlanDir<'_>) {
-    let has_timer = trine_os::IS_LINUX && plan.exists() && plan.pki().join("ca.key").exists();
-    let Some(context) = std::path::absolute(plan.context()).ok().filter(|_| has_timer) else {
-        return page
-            .line("Certificates expire: see docs/operate/certificates.md for their renewal.");
-    };
-    page.line("To keep certificates from expiring, enable the renewal timer on this machine:");
-    page.line(format_args!(
-        "  echo TRINE_CONTEXT={} | sudo install -Dm 644 /dev/stdin /etc/trine/autorenew.env",
-        quoted(&context)
-    ));
-    page.line("  sudo systemctl enable --now trine-autorenew@$USER.timer");
 }

@@ -43,6 +43,9 @@ pub(super) struct Plan {
     /// Certificates of your own CA; writes signing requests instead of creating a CA
     #[arg(long, value_name = "FILE")]
     ca: Option<PathBuf>,
+    /// How long certificates last; shorter ones need `trine pki autorenew` [default: as long as the CA]
+    #[arg(long, value_parser = admin::authority::days_parser())]
+    days: Option<u32>,
     /// Another name that HTTPS clients use for the cluster; may be repeated
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     san: Option<Vec<String>>,
@@ -88,6 +91,7 @@ impl Plan {
             router_id: self.router_id,
             operator: self.operator,
             application: self.application,
+            days: self.days,
             ca: self.ca,
             server,
             sync: self.sync,

@@ -20,11 +20,12 @@ use crate::commands::Call;
 
 /// Renew the certificates that are due, and let the cluster deliver them
 ///
-/// Run it daily on the machine with the CA key, as trine-autorenew@USER.timer does. It signs
-/// each certificate in the last third of its lifetime again, for the same key, and uploads it to
-/// the nodes. Nodes use theirs within seconds; applications fetch theirs and update their own
-/// file. The credentials files in a plan are rewritten. Expired and revoked certificates are not
-/// renewed. A single server does all this by itself.
+/// Only certificates that end before their CA need this. Run it daily on the machine with the CA
+/// key, as trine-autorenew@USER.timer does. It signs each certificate in the last third of its
+/// lifetime again, for the same key, and uploads it to the nodes. Nodes use theirs within seconds;
+/// applications fetch theirs and update their own file. The credentials files in a plan are
+/// rewritten. Expired and revoked certificates are not renewed. A single server does all this by
+/// itself.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -37,9 +38,10 @@ pub(super) struct Autorenew {
     /// Also renew operators' certificates other than the one this command uses
     #[arg(long)]
     operators: bool,
-    /// Let certificates expire that were issued for fewer days
-    #[arg(long, value_name = "DAYS", default_value_t = renewal::MIN_DAYS)]
-    min_days: u32,
+    /// Let certificates expire that were issued for fewer days [default: 365, or the --days of the
+    /// plan if that is less]
+    #[arg(long, value_name = "DAYS")]
+    min_days: Option<u32>,
 }
 
 impl Autorenew {
@@ -80,7 +82,8 @@ impl Autorenew {
                 }
         };
         let now = unix_time(&call.world);
-        let renewals = renewal::renew_due(&authority, dir, self.min_days, now, wanted)?;
+        let min_days = self.min_days.unwrap_or(super::default_days(dir)?.min(renewal::MIN_DAYS));
+        let renewals = renewal::renew_due(&authority, dir, min_days, now, wanted)?;
 
         // A node that is down must not keep the others from getting theirs.
         let mut uploaded = Ok(());

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use admin::authority::container_file;
-use admin::enroll::{self, DAYS, open_enroller};
+use admin::authority::{DAYS_MAX, container_file, days_parser};
+use admin::enroll::{self, open_enroller};
 use admin::terminal::Tone;
 use clap::Args;
 use common::exit::Exit;
@@ -31,8 +31,8 @@ pub(super) struct Enroll {
     /// The directory with ca.pem, and ca.key or enroller.pem and enroller.key
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
-    /// How long the certificates are valid
-    #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    /// How long the certificates are valid, at most as long as their signer
+    #[arg(long, default_value_t = DAYS_MAX, value_parser = days_parser())]
     days: u32,
     /// Overwrite existing files
     #[arg(long)]

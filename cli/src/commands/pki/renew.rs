@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::authority::{issue, open_authority, validity};
+use admin::authority::{days_parser, issue, open_authority, validity};
 use admin::certificates::{self, Filed};
 use admin::terminal::Tone;
 use clap::Args;
@@ -15,7 +15,7 @@ use pki::{Identity, Summary};
 use serde::Serialize;
 
 use super::list::ends_within;
-use super::{Written, written};
+use super::{Written, default_days, written};
 use crate::commands::Call;
 
 /// Renew certificates, keeping their identities and names
@@ -38,9 +38,9 @@ pub(super) struct Renew {
     /// Renew all certificates that expire within this time, such as 30d, except revoked ones
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "names")]
     expiring_within: Option<Duration>,
-    /// How long they are valid, from now
-    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500))]
-    days: u32,
+    /// How long they are valid, from now [default: as long as the CA, or the --days of its plan]
+    #[arg(long, value_parser = days_parser())]
+    days: Option<u32>,
     /// The CA's directory
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
@@ -62,13 +62,14 @@ impl Renew {
             .into_iter()
             .map(|old| Ok((identity_of(&old.certificate, &old.name)?, old)))
             .collect::<Result<_, Failure>>()?;
+        let days = self.days.unwrap_or(default_days(&self.dir)?);
+        let validity = validity(&authority, days, &call.world);
         let mut renewed = Vec::new();
         for (identity, old) in chosen {
             certificates::keep(&self.dir, &old)?;
-            let (hosts, validity) = (&old.certificate.hosts, validity(self.days, &call.world));
+            let hosts = &old.certificate.hosts;
             let stem = issue(&authority, &self.dir, &identity, hosts, validity, Existing::Replace)?;
-            let identity = identity.to_string();
-            renewed.push(written(&self.dir, &stem, identity, self.days, &authority, &call.world)?);
+            renewed.push(written(&self.dir, &stem, identity.to_string(), &authority)?);
         }
         let renewed = Renewed { renewed };
         call.console.result(&renewed, |page| {

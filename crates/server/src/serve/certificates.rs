@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use admin::authority;
+use admin::authority::{self, DAYS_MAX};
 use admin::certificates::{self, Filed, PemFile};
 use admin::renewal::{self, Renewal};
 use admin::world::World;
@@ -21,7 +21,8 @@ use super::{owner, with_remedy};
 /// The operator and the application of the server's own context.
 pub const ADMIN: &str = "admin";
 
-const DAYS: u32 = 365;
+/// Apple's TLS library refuses a server certificate that lasts more than 825 days.
+const NODE_DAYS: u32 = 365;
 /// The server's own certificates are renewed so long before they expire.
 const RENEW_DAYS: i64 = 120;
 /// An application's certificate is not reused for a new file so long before it expires.
@@ -59,7 +60,8 @@ pub(super) async fn renew_in(
     // Now, or root's first `trine pki renew` would create it as its own.
     files::private_dir("directory", &pki.join("superseded"))?;
     let issue = |identity: &Identity| {
-        let name = reissue(&ca, pki, identity, &state.names, DAYS, world)?;
+        let days = if identity.role() == Role::Peer { NODE_DAYS } else { DAYS_MAX };
+        let name = reissue(&ca, pki, identity, &state.names, days, world)?;
         tracing::info!(name, "issued a certificate");
         sync(pki)
     };
@@ -74,8 +76,7 @@ pub(super) async fn renew_in(
             // First, because the node's certificate tells whether both are done.
             match crate::node::ask(config).await {
                 Ok(request) => {
-                    let (days, anew) = (admin::enroll::DAYS, Existing::Replace);
-                    authority::certify(&ca, pki, &request, days, anew, world)?;
+                    authority::certify(&ca, pki, &request, Existing::Replace, world)?;
                 }
                 // The server runs without one of its nodes, which reports the cause itself.
                 Err(failure) => failed.replace(with_remedy(failure)).map_or(Ok(()), Err)?,
@@ -145,7 +146,7 @@ impl ServerDir {
         link()?;
         if days.is_some() || valid(&pki, identity, &[], REUSE_DAYS, world).is_none() {
             let ca = authority::open_authority(&pki)?;
-            reissue(&ca, &pki, identity, &[], days.unwrap_or(10 * DAYS), world)?;
+            reissue(&ca, &pki, identity, &[], days.unwrap_or(DAYS_MAX), world)?;
             link()?;
             let old = [&pki, &self.pki()].map(|it| it.join("superseded"));
             let kept =
@@ -186,7 +187,8 @@ fn reissue(
     if let Ok(old) = certificates::read(&pki.join(format!("{stem}.pem")), stem, false) {
         certificates::keep(pki, &old)?;
     }
-    authority::issue(ca, pki, identity, hosts, authority::validity(days, world), Existing::Replace)
+    let validity = authority::validity(ca, days, world);
+    authority::issue(ca, pki, identity, hosts, validity, Existing::Replace)
 }
 
 /// The certificate, if it fits its key and names, is not revoked and lasts for `days` from now.

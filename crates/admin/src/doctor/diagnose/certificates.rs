@@ -31,10 +31,17 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
                  reports on that node; it reloads the files without a restart",
             ));
         }
+        let ca = node.certificates.iter().find(|it| it.which == "ca");
         for certificate in &node.certificates {
             let left = certificate.expires_ms.saturating_sub(now.0);
             let is_public = certificate.which == "public";
             if left > if is_public { PUBLIC_WARNING_MILLIS } else { WARNING_MILLIS } {
+                continue;
+            }
+            // No renewal helps one that ends with its CA, and the CA has a finding.
+            if matches!(certificate.which.as_str(), "client" | "peer")
+                && ca.is_some_and(|ca| ca.expires_ms == certificate.expires_ms)
+            {
                 continue;
             }
             let which = match certificate.which.as_str() {

@@ -44,6 +44,14 @@ fn a_certificate_is_renewed_in_time_or_it_is_an_error() {
 }
 
 #[test]
+fn certificates_that_end_with_their_ca_advise_only_its_rotation() {
+    let mut seen = healthy();
+    seen.node(2).certificates.iter_mut().for_each(|it| it.expires_ms = NOW + MINUTE);
+    let [finding] = &findings(&seen)[..] else { panic!("one finding") };
+    assert!(finding.advice.contains("rotate the cluster CA"), "{finding:?}");
+}
+
+#[test]
 fn builds_that_differ_are_a_warning() {
     let change = |seen: &mut Observations| seen.node(2).version = "0.2.0".into();
     assert_eq!(found(change), [warning("VERSIONS_DIFFER", "cluster")]);
