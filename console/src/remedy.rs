@@ -28,6 +28,7 @@ pub(crate) fn link(finding: &Finding) -> Link {
         }
         "DEVICES_LOW" => to("Device stock", "/devices"),
         "LDAP_GROUP_STALE" | "POLICY_LICENSE_OUTDATED" => to("Site policy", "/policy#source"),
+        "LICENSE_NONE" => to("Install a license", "/licenses"),
         "MACHINE_CLONED" => search("Joined machines", "/machines", name),
         "NOT_SYNCED" => search("The vendor's licenses", "/licenses", &format!("{name}:")),
         "REPEATED_DENIALS" => search("Recent refusals", "/refusals", about),
@@ -52,6 +53,7 @@ mod tests {
             ("SHARE_MISSING", "acme/cad (7:1:2)", "/licenses/7:1:2"),
             ("LICENSE_EXPIRING", "cad (7:1:2) and 30 more licenses", "/licenses"),
             ("TOKENS_UNPRICED", "license 7:1:2", "/licenses/7:1:2"),
+            ("LICENSE_NONE", "server", "/licenses"),
             ("NOT_SYNCED", "firm 7", "/licenses?q=7%3A"),
             ("BACKUP_NONE", "backups", "/maintenance#backups"),
             ("CREDENTIAL_ENDING", "token app:ci", "/access#tokens"),

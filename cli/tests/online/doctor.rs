@@ -16,6 +16,7 @@ use super::shared::shared;
 #[test]
 fn a_healthy_cluster_is_healthy() {
     let cluster = shared();
+    cluster.license("doctor", 1);
     let ports = *cluster.servers().ports();
     let health = |number| format!("127.0.0.1:{}", ports.health(Server::Balancer(number)));
     let more = ["--balancer", &health(1), "--balancer", &health(2)];
@@ -32,6 +33,7 @@ fn a_healthy_cluster_is_healthy() {
 #[test]
 fn a_node_that_is_stopped_is_named_and_then_the_quorum() {
     let cluster = Cluster::alone();
+    cluster.license("cad", 1);
     let caller = cluster.caller();
     until_found(caller, &[], 0, &[]);
     let stop = |number| {
@@ -154,6 +156,7 @@ fn a_member_that_nobody_reaches_and_that_knows_no_cluster_is_said_to_know_none()
 #[test]
 fn a_balancer_that_is_wrongly_configured_is_told_why() {
     let cluster = Cluster::alone();
+    cluster.license("cad", 1);
     let caller = cluster.caller();
     let (door, health, config, node_peer, node_health) = {
         let servers = cluster.servers();
@@ -244,6 +247,7 @@ fn a_balancer_with_a_wrong_table_of_nodes_is_told_what_is_wrong_in_it() {
 #[test]
 fn a_way_in_that_is_closed_or_leads_to_another_cluster_is_named() {
     let cluster = Cluster::alone();
+    cluster.license("cad", 1);
     let caller = cluster.caller();
     let door = {
         let mut servers = cluster.servers();
@@ -352,6 +356,7 @@ fn a_disk_that_fills_is_told_of_before_it_is_full() {
         return;
     };
     let cluster = Cluster::start(servers, None);
+    cluster.license("cad", 1);
     let caller = cluster.caller();
     until_found(caller, &["--disk-free", "64"], 0, &[]);
     let ballast = |mebibytes: usize| {

@@ -203,6 +203,7 @@ fn a_replacement_is_given_up_and_another_made() {
 #[test]
 fn a_new_node_that_is_stopped_is_said_to_be_and_is_given_up_after_it_caught_up() {
     let cluster = Cluster::alone();
+    cluster.license("cad", 1);
     let caller = cluster.caller();
     let mut newcomer = Newcomer::start(&cluster, 4, 3);
     until_heard(caller);

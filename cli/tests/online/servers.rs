@@ -31,6 +31,7 @@ pub(crate) fn until_logged(cluster: &Cluster, server: Server, words: &str) {
 #[test]
 fn a_hangup_ends_no_server_and_has_a_node_read_its_certificates() {
     let cluster = Cluster::alone();
+    cluster.license("cad", 1);
     let pki = cluster.servers().layout().pki();
     let pki = pki.to_str().expect("a path in UTF-8");
     let before: Vec<i32> = cluster.servers().running().map(|process| process.pid()).collect();
@@ -55,6 +56,7 @@ fn a_hangup_ends_no_server_and_has_a_node_read_its_certificates() {
 #[test]
 fn a_certificate_that_ends_is_told_of_everywhere_until_it_is_renewed() {
     let cluster = Cluster::alone();
+    cluster.license("cad", 1);
     let (caller, node) = (cluster.caller(), Server::Node(3));
     let pki = cluster.servers().layout().pki();
     let pki = pki.to_str().expect("a path in UTF-8");

@@ -45,6 +45,8 @@ impl Process {
         let child = Command::new(program)
             .args(layout.arguments(server))
             .arg("--while-stdin-open")
+            // A single server's marker is deleted with the cluster.
+            .env("XDG_STATE_HOME", layout.dir())
             .stdin(Stdio::piped())
             .stdout(output)
             .stderr(errors)

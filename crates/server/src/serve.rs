@@ -4,6 +4,7 @@ mod certificates;
 mod directory;
 mod forward;
 mod keys;
+mod marker;
 mod owner;
 mod rotation;
 pub mod service;
@@ -28,6 +29,7 @@ use common::failure::Failure;
 use common::sync::SyncSettings;
 pub use directory::{Growth, NewNode, ServerDir, State};
 pub use keys::Keys;
+use marker::Marker;
 use node::base::clock::SystemClock;
 use node::base::config::Format;
 use node::server::host::Machine;
@@ -110,6 +112,7 @@ impl ServeArgs {
     pub fn run(self, call: &Call) -> Result<(), Failure> {
         let dir = self.dir.resolve()?;
         let (address, names) = self.addresses()?;
+        let marker = Marker::check(&dir)?;
         let _lock = dir.enter(false)?;
         dir.complete_switch()?;
         let before = dir.state()?;
@@ -142,7 +145,7 @@ impl ServeArgs {
                 let sync = self.sync.applied_to(SyncSettings::default());
                 let serving = async |target: Target| {
                     let announcing = async {
-                        announce(call, &dir, &state, target.clone()).await?;
+                        announce(call, &dir, &state, marker, target.clone()).await?;
                         if !sync.enabled {
                             return std::future::pending().await;
                         }
@@ -279,6 +282,7 @@ async fn announce(
     call: &Call,
     dir: &ServerDir,
     state: &State,
+    marker: Marker,
     target: Target,
 ) -> Result<(), Failure> {
     let connection = Connection::patient(target, ANSWER_MAX).await?;
@@ -303,6 +307,7 @@ async fn announce(
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
     dir.save(&State { cluster: Some(status.cluster_id.clone()), backup: None, ..state.clone() })?;
+    marker.record(&status.cluster_id);
     let ready = Ready {
         address: state.address.clone(),
         listen: state.listen,

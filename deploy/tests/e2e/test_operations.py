@@ -37,8 +37,9 @@ class Deployment:
             self.start_keepalived(name)
         site.run("trine", "cluster", "form")
         site.run("trine", "cluster", "credentials", "bob", "--role=viewer")
-        self.await_findings()
+        self.await_findings(("LICENSE_NONE", "cluster"))
         site.license(self.patiently)
+        self.await_findings()
 
     def start(self, name):
         role = name.split("-")[0]

@@ -39,3 +39,11 @@ def test_a_single_server_survives_a_power_cut_and_a_late_address():
         host.run("systemctl start trine-server-backup; ls /var/lib/trine-server-backup/*.backup")
         files = host.trine("cluster support-bundle")["files"]
         assert {"host/etc/trine/server.env", "cluster/cluster-doctor.json"} <= set(files)
+
+        # The unit's sandbox lets the server write its marker.
+        host.run("systemctl stop trine-server; mv /var/lib/trine /var/lib/volume")
+        host.run("systemctl start trine-server")
+        eventually(lambda: host.unit("trine-server", "ExecMainStatus") == "6")
+        host.run("rmdir /var/lib/trine; mv /var/lib/volume /var/lib/trine")
+        host.run("systemctl restart trine-server")
+        site.await_seat("alice.credentials")

@@ -93,7 +93,7 @@ def test_the_manual_installation_and_the_agent():
             'hosts = ["licenses.example.com"]\nca = "../pki/ca.pem"\n[operator]\n'
             'cert = "../pki/operator-alice.pem"\nkey = "../pki/operator-alice.key"\n',
         )
-        site.await_findings([])
+        site.await_findings([("LICENSE_NONE", "cluster")])
         site.license(operator, "--context cluster/context.toml")
 
         issue = block("integrate/agent.md", "trine token issue")

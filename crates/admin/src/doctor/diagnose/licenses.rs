@@ -22,6 +22,12 @@ const WITHDRAWN: &str = "withdrawn";
 
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     let Ok(status) = &seen.cluster else { return Vec::new() };
+    if status.licenses.is_empty() {
+        let advice = "install one (docs/operate/licenses.md); if it had licenses, check that it \
+            runs with its own data, or restore a backup";
+        let what = "no license is installed, so no program can get a seat";
+        return vec![Finding::warning("LICENSE_NONE", "cluster", what, advice)];
+    }
     let validities = validity::by_license(&seen.validity);
     let faults = status.licenses.iter().filter_map(|license| {
         let validity = validities.get(license.id.as_str());
@@ -71,7 +77,7 @@ pub fn is_about_terms(seen: &Observations, finding: &Finding) -> bool {
         it.current.is_some_and(|current| current.phase() == Phase::Expired)
             && finding.about.starts_with(&format!("{} ({})", it.product, it.license))
     };
-    matches!(finding.code, "LICENSE_EXPIRING" | "LICENSE_NOT_ACTIVE")
+    matches!(finding.code, "LICENSE_EXPIRING" | "LICENSE_NOT_ACTIVE" | "LICENSE_NONE")
         || (finding.code.starts_with("LICENSE_") && seen.validity.iter().any(has_ended))
 }
 

@@ -42,6 +42,11 @@ fn a_license_that_is_about_to_serve_is_not_known_yet_and_later_it_is_an_error() 
 }
 
 #[test]
+fn a_cluster_without_a_license_is_not_healthy() {
+    assert_eq!(found(|seen| seen.cluster().licenses.clear()), [warning("LICENSE_NONE", "cluster")]);
+}
+
+#[test]
 fn a_license_that_does_not_serve_says_why() {
     let change = |seen: &mut Observations| {
         seen.cluster().licenses[0].serving = false;
