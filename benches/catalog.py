@@ -38,7 +38,7 @@ COMMANDS = [
     "lmstat -a",
     f"lmstat -f {LAST}",
     "usage --by product",
-    "cluster backup cluster.backup",
+    "cluster backup cluster.backup --without-containers",
 ]
 PAGES = ["/", f"/?q={LAST}", "/licenses", f"/products/{LAST}", "/policy", "/reports"]
 

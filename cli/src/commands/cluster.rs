@@ -115,7 +115,9 @@ impl Cluster {
                 Action::Status(status) => status.run(call, target()?).await,
                 Action::Backup(backup) if backup.is_offline() => backup.run_offline(call).await,
                 Action::Backup(backup) => {
-                    backup.run(call, target()?, || Ok(Default::default())).await
+                    let target = target()?;
+                    let server = server::serve::ServerDir::owning(&target.ca);
+                    backup.run(call, target, server.as_ref()).await
                 }
                 Action::BackupKey(key) => key.run(call),
                 Action::Restore(restore) => restore.run(call).await,

@@ -220,7 +220,7 @@ impl BackUpServer {
         let dir = self.dir.resolve()?;
         dir.started()?;
         let target = Target::operator_of(&dir.context())?;
-        admin::connection::block_on(self.backup.run(call, target, || dir.keys()))
+        admin::connection::block_on(self.backup.run(call, target, Some(&dir)))
     }
 }
 

@@ -250,6 +250,16 @@ def test_one_old_container_is_kept_under_a_new_ca(site):
     assert ",granted," in site.run("usage", "--csv").stdout
 
 
+def test_a_backup_that_reaches_one_container_is_written_and_fails(site):
+    form(site)
+    for node in NODES[:2]:
+        (site.home / node / "var/lib/trine/node/recovery.json").unlink()
+    error = site.error("cluster", "backup", "one", "--recipient=cluster/backup.pub")
+    assert "1 of the 3" in error["message"] and "--without-containers" in error["next"]
+    assert rehearse(site, "one", code=3) == (1, "SHARES_MISSING")
+    assert back_up(site, "accepted", "--without-containers")["included"]["containers"] == 1
+
+
 def test_hosts_keep_their_containers_if_the_backup_has_none(site):
     cluster = form(site)
     back_up(site, "plain", "--ledger-only")

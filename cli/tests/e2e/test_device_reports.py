@@ -122,7 +122,7 @@ def test_a_restore_keeps_backed_up_licenses_and_shows_in_the_reports(cluster):
     cluster.license("tap", "--credit-devices", 1)
     recipient = cluster.run("cluster", "backup-key", "-o", "backup.key").stdout
     (cluster.home / "backup.pub").write_text(recipient)
-    cluster.run("cluster", "backup", "old.backup", "--recipient", "backup.pub")
+    cluster.run("cluster", "backup", "old.backup", "--recipient=backup.pub", "--without-containers")
     issue(cluster, "valve", "2")
     cluster.license("tap", "--credit-devices", 2)
     assert report(cluster, "valve", "before.report") == [(10, 2, 2, 8)]

@@ -343,12 +343,39 @@ def test_a_backup_restores_on_a_new_machine(site, key_file):
     site.take_a_seat()
 
 
+def test_cluster_backup_restores_everything_on_the_server_and_fails_elsewhere(site):
+    site.set_up()
+    site.credentials("timer", "--role", "backup")
+    recipient = site.run("cluster", "backup-key", "-o", "key").stdout.strip()
+    command, remote = ("cluster", "backup", "--recipient", recipient), site.as_user("timer")
+    error = site.error(*command, "ledger", env=remote)
+    assert (error["exit"], error["reason"]) == (3, "BACKUP_INCOMPLETE")
+    assert "trine serve backup" in error["next"] and "--without-containers" in error["next"]
+    verified = site.run("cluster", "backup", "--verify", "ledger", "--identity=key").stdout
+    assert "needs containers from elsewhere" in verified
+    assert "backup:timer" not in site.run("usage", "changes").stdout
+    accepted = site.run(*command, "accepted", "--without-containers", env=remote).stdout
+    assert accepted.startswith("The ledger is backed up")
+
+    assert site.run(*command, "whole").stdout.startswith("The server is backed up")
+    site.stop()
+    shutil.rmtree(site.dir)
+    site.prefix = Machine(site.home, "new").prefix
+    restore = ["serve", "restore", "whole", "--dir", site.dir, "--identity=key", "--quiet=0s"]
+    subprocess.run([*site.prefix, TRINE, *restore], env=site.env, cwd=site.home, check=True)
+    site.serve()
+    site.take_a_seat()
+
+
 def test_a_clusters_license_does_not_serve_after_a_restore(site, cluster):
     """Not even with the cluster's own containers."""
     cluster.license("both", "--seats", 1, "--hosting", "server")
     later = cluster.issue("later", "--seats", 1)
     recipient = site.run("cluster", "backup-key", "-o", "key").stdout.strip()
-    cluster.run("cluster", "backup", site.home / "backup", "--recipient", recipient)
+    # Its nodes have no backup.recipients. No retry would change that.
+    back_up = ("cluster", "backup", site.home / "backup", "--recipient", recipient)
+    refusal = cluster.run(*back_up, "--retry-for=1h", code=3).stderr
+    assert "backup.recipients" in refusal and "--without-containers" in refusal
     for node in ("node-1", "node-2", "node-3"):
         (site.dir / node).mkdir(parents=True)
         shutil.copy(cluster.dir / node / "data/container", site.dir / node)

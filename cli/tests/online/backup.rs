@@ -21,7 +21,7 @@ pub(crate) fn hosts(cluster: &Cluster) -> String {
 /// Takes a backup for a new key in the file `key`. A passphrase would cost a second for each use.
 pub(crate) fn back_up(user: &Caller, backup: &str, key: &str) {
     let recipient = word(&user.json(&["cluster", "backup-key", "-o", key]), "recipient");
-    user.json(&["cluster", "backup", backup, "--recipient", &recipient]);
+    user.json(&["cluster", "backup", backup, "--recipient", &recipient, "--without-containers"]);
 }
 
 /// All three nodes lose everything; those of `containers` find their own again.
@@ -89,7 +89,8 @@ fn a_cluster_comes_back_from_its_backup() {
     assert!(secret.contains("AGE-SECRET-KEY-1") && !made.to_string().contains("SECRET"));
     user.json(&["token", "issue", "robot", "--days", "1"]);
     let held = user.json(&["acquire", "cad", "--ttl", "2m"]);
-    let back_up = ["cluster", "backup", text(&backup), "--recipient", &recipient];
+    let back_up =
+        ["cluster", "backup", text(&backup), "--recipient", &recipient, "--without-containers"];
     let taken = user.json(&back_up);
     assert_eq!(taken["contents"], Value::Null, "sealed: {taken}");
     user.refused(2, &back_up).says(&["--force"]);
@@ -207,7 +208,8 @@ fn a_backup_may_be_sealed_with_a_passphrase() {
     let user = cluster.caller();
     user.refused(2, &["cluster", "backup", text(&backup)]).says(&["--recipient", "--passphrase"]);
     let knows = user.with("TRINE_BACKUP_PASSPHRASE", "correct horse");
-    let page = knows.page(&["cluster", "backup", text(&backup)]);
+    let page = knows.page(&["cluster", "backup", text(&backup), "--without-containers"]);
+    assert!(page.starts_with("The ledger is backed up"), "{page}");
     // No key opens it, so none is asked for.
     assert!(page.contains("--passphrase") && !page.contains("--identity"), "{page}");
     knows.json(&["cluster", "backup", "--verify", text(&backup)]);

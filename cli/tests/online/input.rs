@@ -125,6 +125,7 @@ fn a_marked_passphrase_file_opens_what_was_encrypted_with_or_without_the_mark() 
             "cluster",
             "backup",
             text(&backup),
+            "--without-containers",
         ]);
         caller.json(&["cluster", "backup", "--verify", "backup", "--passphrase-file", "secret"]);
 

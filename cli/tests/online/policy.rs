@@ -92,7 +92,14 @@ fn rules_hold_with_a_node_down_and_after_restart_and_restore() {
     assert_enforced(user);
 
     fs::write(user.dir().join("secret"), "correct horse").expect("a file");
-    user.json(&["cluster", "backup", "backup", "--passphrase-file", "secret"]);
+    user.json(&[
+        "cluster",
+        "backup",
+        "backup",
+        "--passphrase-file",
+        "secret",
+        "--without-containers",
+    ]);
     lose_everything(&cluster, &[1, 2, 3]);
     let restore = ["--host", &hosts(&cluster), "cluster", "restore", "backup", "--yes"];
     user.json(&[&restore[..], &["--passphrase-file", "secret", "--quiet", "1s"]].concat());

@@ -235,7 +235,7 @@ fn the_grant_freeze_refuses_only_keys_without_a_lease() {
     let request = json!({"product": "cad", "ttl": 600});
     let lease = granted(api.header(KEY, "held").acquire(&request));
     let operator = cluster.caller().with("TRINE_BACKUP_PASSPHRASE", "correct horse");
-    operator.json(&["cluster", "backup", "today.backup"]);
+    operator.json(&["cluster", "backup", "today.backup", "--without-containers"]);
     lose_everything(&cluster, &[1, 2, 3]);
     let nodes = hosts(&cluster);
     operator.json(&["--host", &nodes, "cluster", "restore", "today.backup", "--yes"]);

@@ -147,7 +147,8 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
     run(kept, "usage verify");
     run(new, "usage verify");
     let key = word(&run(kept, "cluster backup-key -o key"), "recipient");
-    run(kept, &format!("cluster backup new.backup --recipient {key}"));
+    let flag = if released::is_supported() { "" } else { " --without-containers" };
+    run(kept, &format!("cluster backup new.backup --recipient {key}{flag}"));
     run(new, "cluster backup --verify new.backup --identity key");
 }
 
@@ -183,7 +184,7 @@ fn a_backup_of_the_released_build_is_restored() {
     }
 
     // Until the level rises, a supported release reads this build's backups too.
-    run(new, &format!("cluster backup new.backup --recipient {key}"));
+    run(new, &format!("cluster backup new.backup --recipient {key} --without-containers"));
     run(kept, "cluster backup --verify new.backup --identity key");
     site.raise_level();
     let granted = run(kept, "acquire cad --wait 30s");

@@ -146,6 +146,7 @@ class Lab:
                 for way in ways
             ]
             backup = ("backup", self.home / "backups", "--keep", 1, "--recipient", self.recipient)
+            backup += ("--without-containers",)
             (self.home / "backups").mkdir(exist_ok=True)
             for command in (("status",), backup):
                 assert at(RECOVERY, "trine", "cluster", *command)[2:3] == (0,), command

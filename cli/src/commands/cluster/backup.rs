@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Target;
+use admin::doctor::single_server;
 use admin::report::hex;
 use clap::Args;
 use common::dates::{show_date, show_millis};
@@ -19,7 +20,7 @@ use common::files::{self, Existing};
 use ledger::cluster::backup::Header;
 use license::keyfile::PASSPHRASE_MIN;
 use serde::Serialize;
-use server::serve::Keys;
+use server::serve::{Keys, ServerDir};
 use vendor::passphrase::{self, Typing};
 
 use self::contents::Opened;
@@ -31,12 +32,16 @@ use crate::sealed::{self, Key, Lock};
 /// How long the leader may take to write its ledger down.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
+/// The reason of a failure that has written a file.
+const INCOMPLETE: &str = "BACKUP_INCOMPLETE";
+
 /// Write an encrypted backup of the cluster
 ///
-/// The backup holds the ledger and the usage history. If the nodes name backup keys, as
-/// those of a plan do, it also holds their containers and the plan, encrypted to those
-/// keys: the file and the key are then enough to restore on new hosts. The cluster keeps
-/// serving during a backup.
+/// The backup holds the ledger, the usage history, the nodes' containers and the plan. The
+/// last two are encrypted to the nodes' backup.recipients, which a plan sets: the file and
+/// that key are enough to restore on new hosts. On a single server's own machine, this is
+/// `trine serve backup`. If a part is missing, the command writes the rest and fails. The
+/// cluster keeps serving during a backup.
 ///
 /// With --verify, checks an existing backup completely, offline.
 #[derive(Debug, Args)]
@@ -64,6 +69,9 @@ pub(crate) struct Backup {
     /// Leave out history, containers and plan
     #[arg(long)]
     ledger_only: bool,
+    /// Succeed even if the backup lacks the containers, without which it restores no license
+    #[arg(long, conflicts_with_all = ["verify", "from_data"])]
+    without_containers: bool,
     /// Read the data directory of a stopped node instead of asking the cluster
     #[arg(long, value_name = "DIR", conflicts_with_all = ["keep", "ledger_only"])]
     from_data: Option<PathBuf>,
@@ -142,18 +150,15 @@ struct Included {
     /// Whether something that a restore needs could not be read.
     incomplete: bool,
     warnings: Vec<String>,
+    /// Whether so many nodes lack `backup.recipients` that another attempt would not help.
+    #[serde(skip)]
+    lacks_recipients: bool,
 }
 
 impl Included {
-    /// Counts a single server's containers. Two of them restore its licenses.
-    fn add_keys(&mut self, call: &Call, keys: &Keys) {
-        self.containers += keys.portable().unwrap_or(0);
-        if keys.portable().is_some_and(|count| count < 2) {
-            let what = "its licenses restore only on the same machine, or with the server's key file; \
-                        for a backup that restores anywhere, run `trine serve backup` with the server's rights";
-            call.console.progress(format_args!("warning: {what}"));
-            self.warnings.push(what.to_owned());
-        }
+    /// Two containers are enough for every license.
+    fn restores_licenses(&self) -> bool {
+        self.containers >= 2
     }
 }
 
@@ -248,7 +253,7 @@ impl Backup {
                 included.warnings.push(failure.message().to_owned());
             }
         }
-        included.add_keys(call, &opened.keys);
+        included.containers += opened.keys.portable().unwrap_or(0);
         let mut report = Report::of(&opened.header, self.file, included);
         report.contents = Some(Contents {
             licenses: ledger.license_ids(None).count(),
@@ -266,22 +271,25 @@ impl Backup {
         Ok(Exit::Done)
     }
 
-    /// Writes `keys` in front of the ledger: a single server's, or none.
+    /// If `target` is the single server in `server`, its keys precede the ledger.
     pub(crate) async fn run(
         self,
         call: &Call,
         target: Target,
-        keys: impl Fn() -> Result<Keys, Failure>,
+        server: Option<&ServerDir>,
     ) -> Result<Exit, Failure> {
-        let existing = Existing::forced(self.force || self.keep.is_some());
+        let mut existing = Existing::forced(self.force || self.keep.is_some());
         files::must_be_new("backup", &self.file, existing)?;
         let (lock, began) = (self.lock()?, tokio::time::Instant::now());
         loop {
-            match self.take(call, target.clone(), &keys()?, (&lock, existing)).await {
+            match self.take(call, target.clone(), server, (&lock, existing)).await {
                 Err(failure)
                     if matches!(failure.exit(), Exit::Unreachable | Exit::Failed)
                         && Some(began.elapsed()) < self.retry_for =>
                 {
+                    if failure.reason() == INCOMPLETE {
+                        existing = Existing::Replace;
+                    }
                     let seconds = (began.elapsed().as_secs() / 4).clamp(1, 600);
                     call.console.progress(format_args!("{failure}; trying again in {seconds} s"));
                     tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -295,12 +303,18 @@ impl Backup {
         &self,
         call: &Call,
         target: Target,
-        keys: &Keys,
+        server: Option<&ServerDir>,
         (lock, existing): (&Lock, Existing),
     ) -> Result<Exit, Failure> {
         let connection = Connection::patient(target, ANSWER_MAX).await?;
         let status = connection.operator().status_without_licenses().await;
         let status = status.map_err(|error| connection.unread(&error))?;
+        let keys = match server {
+            Some(dir) if dir.started()?.cluster.as_ref() == Some(&status.cluster_id) => {
+                dir.keys()?
+            }
+            _ => Keys::default(),
+        };
         let series = self.keep.map(|_| Series::open(&self.file, &status.cluster_id)).transpose()?;
         let mut file = series.as_ref().map_or_else(|| self.file.clone(), Series::incomplete);
 
@@ -311,26 +325,29 @@ impl Backup {
             taking.extras(&connection, &status).await?;
         }
         let mut included = taking.finish()?;
-        included.add_keys(call, keys);
+        included.containers += keys.portable().unwrap_or(0);
+        let lacks_containers =
+            !(included.restores_licenses() || self.without_containers || self.ledger_only);
+        included.incomplete |= lacks_containers;
         if let Some(series) = series.as_ref().filter(|_| !included.incomplete) {
             file = series.name(header.taken);
         }
         part.keep(&file, existing)?;
 
         let mut report = Report::of(&header, file, included);
+        if lacks_containers {
+            return Err(report.lack_of_containers(single_server::address(&status).is_some()));
+        }
+        if report.included.incomplete {
+            let why = report.included.warnings.join("; ");
+            let what = format!("{} is incomplete: {why}", report.file.display());
+            return Err(Failure::unreachable(INCOMPLETE, what)
+                .next("see `trine cluster doctor`, and try again"));
+        }
         if let Some((series, keep)) = series.zip(self.keep) {
-            if report.included.incomplete {
-                let why = report.included.warnings.join("; ");
-                let what = format!("{} is incomplete: {why}", report.file.display());
-                return Err(Failure::unreachable("BACKUP_INCOMPLETE", what).next(
-                    "no older backup was removed; see `trine cluster doctor`, and try again",
-                ));
-            }
             report.removed = series.prune(&report.file, keep)?;
         }
-        if !report.included.incomplete
-            && let Err(error) = connection.operator().record_backup(header.digest).await
-        {
+        if let Err(error) = connection.operator().record_backup(header.digest).await {
             let what = format!("the cluster did not record the backup: {error}");
             call.console.progress(format_args!("warning: {what}"));
             report.included.warnings.push(what);
@@ -345,13 +362,9 @@ impl Backup {
                 Lock::Passphrase(_) => "--passphrase",
                 Lock::Recipients(_) => "--identity KEY",
             };
+            let what = if report.included.restores_licenses() { what } else { "ledger" };
             page.line(format_args!("The {what} is backed up"));
             report.show(page);
-            if keys.portable().is_none() && report.included.containers == 0 {
-                page.line(
-                    "It holds no containers, so keep those separately: see docs/operate/backup.md",
-                );
-            }
             page.line(format_args!(
                 "Next: trine {command} backup --verify {} {opens}",
                 report.file.display()
@@ -403,6 +416,25 @@ impl Report {
         }
     }
 
+    /// A cause in the setup is a refusal, so that --retry-for does not hide it for hours.
+    fn lack_of_containers(&self, is_single_server: bool) -> Failure {
+        let (exit, remedy) = if is_single_server {
+            (Exit::Refused, "run `trine serve backup` on the server, as root or as its user")
+        } else if self.included.lacks_recipients {
+            (Exit::Refused, "set backup.recipients on the nodes (docs/operate/backup.md)")
+        } else {
+            (Exit::Unreachable, "check that this machine reaches each node's client port")
+        };
+        let (file, count) = (self.file.display(), self.included.containers);
+        let what = format!(
+            "{file} holds the ledger, but restores no license: it has {count} of the 3 \
+             containers, and a license needs 2"
+        );
+        Failure::refused(INCOMPLETE, what)
+            .with_exit(exit)
+            .next(format!("{remedy}; to accept such a backup, add --without-containers"))
+    }
+
     fn show(&self, page: &mut admin::terminal::Page) {
         page.facts(&[
             ("file", self.file.display().to_string()),
@@ -429,6 +461,11 @@ impl Report {
                 ("waiting", waiting.to_string()),
                 ("bearer tokens", tokens.to_string()),
             ]);
+        }
+        if !self.included.restores_licenses() {
+            page.line(
+                "To restore licenses, it needs containers from elsewhere: see docs/operate/backup.md",
+            );
         }
     }
 }

@@ -130,6 +130,13 @@ impl ServerDir {
         absolute.map(Self).map_err(|error| Failure::reading("server directory", &dir, &error))
     }
 
+    /// The single server whose CA is in the file `ca`, if this user can read its directory and it
+    /// has not begun to grow.
+    pub fn owning(ca: &Path) -> Option<Self> {
+        let dir = Self::new(Some(files::parent(files::parent(ca)))).ok()?;
+        (dir.started().is_ok() && matches!(dir.growth(), Ok(None))).then_some(dir)
+    }
+
     pub fn path(&self) -> &Path {
         &self.0
     }

@@ -103,9 +103,9 @@ impl<'a> Taking<'a> {
         let replies = join_all(hosts.iter().cloned().chain(others).map(ask)).await;
         let mut replies: BTreeMap<u64, v2::GetRecoveryReply> =
             replies.into_iter().flatten().map(|reply| (reply.node, reply)).collect();
-        replies.retain(|id, it| {
-            status.nodes.iter().any(|node| node.id == *id) && !it.container.is_empty()
-        });
+        replies.retain(|id, _| status.nodes.iter().any(|node| node.id == *id));
+        let empty = replies.extract_if(.., |_, reply| reply.container.is_empty());
+        self.included.lacks_recipients = empty.count() >= 2;
         let lacking = status.nodes.iter().filter(|node| !replies.contains_key(&node.id));
         for node in lacking.filter(|_| !replies.is_empty()) {
             let what = format!(
@@ -113,8 +113,7 @@ impl<'a> Taking<'a> {
                  backup.recipients",
                 node.id, node.client_address
             );
-            // Two containers are enough for every license.
-            self.warn(what, replies.len() < 2);
+            self.warn(what, false);
         }
         // The plan that most nodes have, so that one node cannot substitute another.
         let plans = || replies.values().map(|reply| &reply.plan).filter(|plan| !plan.is_empty());
