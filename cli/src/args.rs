@@ -71,13 +71,15 @@ impl RunOnly {
 }
 
 /// The process's arguments. A link named `lmstat` runs `trine lmstat`.
+///
+/// Monitors run `lmutil` without arguments to see whether it works, so that prints the usage.
 pub(crate) fn of_process() -> Vec<OsString> {
     let mut words: Vec<OsString> = std::env::args_os().collect();
-    let is_lmstat =
-        |program| ["lmstat", "lmstat.exe"].iter().any(|it| Path::new(program).ends_with(it));
-    if words.first().is_some_and(is_lmstat) {
-        words.insert(0, "trine".into());
-        words[1] = "lmstat".into();
+    let name = words.first().and_then(|program| Path::new(program).file_name()?.to_str());
+    match name.map(|name| name.trim_end_matches(".exe")) {
+        Some("lmstat") => drop(words.splice(..1, ["trine".into(), "lmstat".into()])),
+        Some("lmutil") if words.len() == 1 => words.extend(["lmstat".into(), "--help".into()]),
+        _ => {}
     }
     words
 }

@@ -6,6 +6,7 @@ use ledger::Ledger;
 use ledger::command::Refusal;
 use ledger::view::{ProductView, Service as State};
 use license::product::ProductName;
+use license::succession::Succession;
 use tonic::{Request, Response, Status};
 use wire::v2;
 
@@ -43,8 +44,9 @@ impl Catalog {
             let name = if caller.sees_all_accounts() { pool.clone() } else { pool.bare() };
             ledger.product_named(pool).map(|product| {
                 let licenses = product.licenses.iter().map(|license| license.terms.license);
-                let next_loss = (product.service != State::Expired)
-                    .then(|| validity::next_loss(ledger, pool, licenses.clone()));
+                let succession = validity::succession(ledger, pool, licenses.clone());
+                let next_loss =
+                    (product.service != State::Expired).then(|| validity::next_loss(&succession));
                 let roots: BTreeSet<_> =
                     licenses.filter_map(|id| ledger.license_root(id)).collect();
                 let vendor_roots = roots.into_iter().map(Vec::from).collect();
@@ -56,6 +58,7 @@ impl Catalog {
                 let freeze_left_ms =
                     ledger.frozen_until(pool).map(|until| until.millis_since(ledger.clock()));
                 v2::Product {
+                    licenses: listed_licenses(ledger, &product, &succession),
                     vendor_roots,
                     pools,
                     next_loss,
@@ -117,8 +120,23 @@ impl v2::catalog_server::Catalog for Catalog {
     }
 }
 
-/// Converts a product's view to its message. The caller adds the vendor roots, token pools, grant
-/// freeze and next loss of seats.
+/// Omits the licenses that others replace, because a monitor warns of every date that it is shown.
+fn listed_licenses(
+    ledger: &Ledger,
+    product: &ProductView,
+    succession: &Succession,
+) -> Vec<v2::ProductLicense> {
+    let replaced: BTreeSet<_> = succession.successors.iter().map(|(old, _)| *old).collect();
+    let all_expired = product.licenses.iter().all(|license| license.service == State::Expired);
+    let listed = product.licenses.iter().filter(|license| {
+        all_expired
+            || (license.service != State::Expired && !replaced.contains(&license.terms.license))
+    });
+    listed.flat_map(|license| validity::seat_ends(ledger, license)).collect()
+}
+
+/// Converts a product's view to its message. The caller adds the licenses, vendor roots, token
+/// pools, grant freeze and next loss of seats.
 fn message(name: &ProductName, product: ProductView) -> v2::Product {
     let state = match product.service {
         State::Serving => "serving",
@@ -138,15 +156,8 @@ fn message(name: &ProductName, product: ProductView) -> v2::Product {
     let revoked =
         product.service == State::Expired && last.is_some_and(|it| it.terms.is_revocation());
     let suspended = revoked && last.is_some_and(|it| it.terms.is_suspension());
-    let all_expired = licenses().all(|license| license.service == State::Expired);
-    let listed = licenses().filter(|license| all_expired || license.service != State::Expired);
-    let listed = listed.map(|license| v2::ProductLicense {
-        seats: license.terms.seats.into(),
-        version: license.terms.version_max.map(|it| it.to_string()).unwrap_or_default(),
-        ends_ms: license.end.map(|date| date.0),
-    });
     v2::Product {
-        licenses: listed.collect(),
+        licenses: Vec::new(),
         vendor_roots: Vec::new(),
         pools: Default::default(),
         name: name.to_string(),

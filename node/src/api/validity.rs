@@ -9,7 +9,7 @@ use license::product::{LicenseId, ProductName, WallTime};
 use license::succession::{Held, Succession};
 use license::terms::{Counting, Terms};
 use wire::v2::revision::Phase;
-use wire::v2::{Revision, SeatLoss, Validity};
+use wire::v2::{ProductLicense, Revision, SeatLoss, Validity};
 
 /// Reads the validity of the licenses of one listing.
 #[derive(Default)]
@@ -67,21 +67,31 @@ impl Reader {
     }
 }
 
-/// Returns the next loss of a product's seats on `licenses`, which may belong to token pools.
-pub(super) fn next_loss(
-    ledger: &Ledger,
-    product: &ProductName,
-    licenses: impl Iterator<Item = LicenseId>,
-) -> SeatLoss {
-    let loss = succession(ledger, product, licenses).next_loss;
-    loss.map_or_else(SeatLoss::default, |loss| SeatLoss {
+pub(super) fn next_loss(succession: &Succession) -> SeatLoss {
+    succession.next_loss.map_or_else(SeatLoss::default, |loss| SeatLoss {
         at_ms: Some(loss.at.0),
         seats: loss.seats,
         partial: loss.is_partial,
     })
 }
 
-fn succession(
+/// Returns when the seats of `license` end, counting a renewal that follows without a gap. The
+/// seats that a renewal drops are an entry of their own.
+pub(super) fn seat_ends(ledger: &Ledger, license: &Entitlement) -> Vec<ProductLicense> {
+    let version = license.terms.version_max.map(|it| it.to_string()).unwrap_or_default();
+    let entry = |seats, ends_ms| ProductLicense { seats, version: version.clone(), ends_ms };
+    let (seats, current) = (u64::from(license.terms.seats), current(ledger, license));
+    let Some(renewal) = pending(ledger, license).filter(|it| follows(&current, it)) else {
+        return vec![entry(seats, current.end_ms)];
+    };
+    if renewal.unlimited || renewal.seats >= seats {
+        return vec![entry(seats, renewal.end_ms)];
+    }
+    vec![entry(seats - renewal.seats, renewal.activation_ms), entry(renewal.seats, renewal.end_ms)]
+}
+
+/// Matches a product's `licenses`, which may belong to token pools, with their successors.
+pub(super) fn succession(
     ledger: &Ledger,
     product: &ProductName,
     licenses: impl Iterator<Item = LicenseId>,

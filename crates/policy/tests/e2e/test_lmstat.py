@@ -98,6 +98,42 @@ def test_each_license_is_listed_with_its_last_valid_day(own_cluster):
     assert rows == [("4", "31-dec-2089"), ("5", "30-jun-2091")]
 
 
+def test_an_installed_renewal_or_successor_moves_the_listed_day(own_cluster):
+    def sell(product, tmr, seats, start, end, *flags):
+        dates = (
+            "--expiration",
+            f"{end}-01-01",
+            *(("--activation", f"{start}-01-01") * bool(start)),
+        )
+        own_cluster.license(product, "--tmr-id", tmr, "--seats", seats, *dates, *flags)
+
+    def rows(product):
+        done = own_cluster.run("lmstat", "-i", product, env=own_cluster.app_env)
+        return find(r"^\w+ +1\.0 +(\d+) +trine +31-dec-(\d+)$", done)
+
+    for tmr, (product, seats, start, expected) in enumerate(
+        [
+            ("same", 5, 2090, [("5", "2094")]),
+            ("fewer", 3, 2090, [("2", "2089"), ("3", "2094")]),
+            ("gap", 5, 2091, [("5", "2089")]),
+        ],
+        1,
+    ):
+        sell(product, tmr, 5, None, 2090)
+        sell(product, tmr, seats, start, 2095, "--serial", 2)
+        eventually(lambda product=product, expected=expected: rows(product) == expected)
+    sell("next", 4, 5, None, 2090)
+    sell("next", 5, 5, 2090, 2095)
+    eventually(lambda: rows("next") == [("5", "2094")])
+
+
+def test_lmutil_succeeds_without_arguments(cluster):
+    (lmutil := cluster.home / "lmutil").symlink_to(TRINE)
+    assert b"lmutil lmstat" in subprocess.check_output([lmutil], env=cluster.bare_env)
+    assert b"Users of demo:" in subprocess.check_output([lmutil, "lmstat", "-a"], env=cluster.env)
+    assert subprocess.run([lmutil, "lmdown"], env=cluster.env, check=False).returncode == 2
+
+
 @pytest.fixture(scope="module")
 def nagios(cluster):
     """Runs Debian's check_flexlm, set up as the manual says. Returns the state."""
