@@ -146,8 +146,10 @@ fn an_import_needs_no_cluster_and_overwrites_nothing_unasked() {
     let user = Caller::new(dir.path());
     fs::write(dir.path().join("a.opt"), "EXCLUDE cad USER bob\nEXCLUDE cad PROJECT x\n")
         .expect("a file");
-    user.refused(2, &["policy", "import", "a.opt", "-o", "p.toml", "--strict"]).says(&["line 2"]);
-    let import = ["policy", "import", "a.opt", "-o", "p.toml"];
+    let import = ["policy", "import", "a.opt", "-o", "p.toml", "--allow-wider-access"];
+    user.refused(2, &import[..5]).says(&["line 2", "PROJECT", "--allow-wider-access"]);
+    assert!(!dir.path().join("p.toml").exists());
+    assert_eq!(user.run(&import[..3]).stdout, b"");
     assert_eq!(user.json(&import)["notes"][0]["impact"], "wider");
     user.refused(2, &import).says(&["--force"]);
     fs::write(
@@ -156,13 +158,14 @@ fn an_import_needs_no_cluster_and_overwrites_nothing_unasked() {
 ",
     )
     .expect("a file");
-    let notes =
-        |format| user.json(&["policy", "import", "rlm.opt", "--format", format])["notes"].take();
+    let notes = |format| {
+        user.json(&["policy", "import", "rlm.opt", "--format", format, import[5]])["notes"].take()
+    };
     assert_eq!((notes("rlm").get(0), &notes("flexnet")[0]["line"]), (None, &1.into()));
     let warnings =
         String::from_utf8(user.run(&["policy", "import", "rlm.opt"]).stderr).expect("text");
     assert!(warnings.contains("ignores the case") && !warnings.contains("FlexNet"), "{warnings}");
-    user.refused(2, &["policy", "import", "a.opt", "-o", "a.opt", "--force"]);
+    user.refused(2, &["policy", "import", "a.opt", "-o", "a.opt", "--force", import[5]]);
     assert_eq!(user.json(&["policy", "check", "p.toml", "--offline"])["rules"], 1);
     let bob = user.page(&["policy", "explain", "cad", "--user", "bob", "--file", "p.toml"]);
     assert!(bob.starts_with("Denied: cad is denied by rule \"EXCLUDE cad\""), "{bob}");

@@ -10,6 +10,7 @@ mod maximums;
 mod output;
 mod qualifiers;
 mod reservations;
+mod spellings;
 mod timeouts;
 
 use std::collections::BTreeMap;

@@ -16,14 +16,15 @@ use super::{Call, invalid, size};
 /// Convert FlexNet or RLM options files to one policy file
 ///
 /// Every directive that is not carried over exactly is reported by line, here and as a
-/// comment in the result. Needs no cluster and applies nothing.
+/// comment in the result. The import fails if the policy may give someone a seat that an options
+/// file refuses. Needs no cluster and applies nothing.
 ///
 /// Give each vendor's file separately, so that their groups and ...ALL rules stay apart.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine policy import vendor.opt -o policy.toml
-  trine policy import vendor.opt -o policy.toml --strict --force
+  trine policy import vendor.opt -o policy.toml --allow-wider-access --force
   trine policy import vendor.opt --license cad:VERSION=2.0=6000010:201:1 -o policy.toml
   trine policy import cad.opt fem.opt --vendor cad=6000010 --vendor fem=6000020 -o policy.toml")]
 pub(super) struct Import {
@@ -47,9 +48,12 @@ pub(super) struct Import {
     /// Replace the policy file if it exists
     #[arg(long)]
     force: bool,
-    /// Fail and write nothing if a line is reported as WIDER ACCESS
+    /// Write the policy even if lines are reported as WIDER ACCESS
     #[arg(long)]
-    strict: bool,
+    allow_wider_access: bool,
+    /// The default. Existing scripts pass it.
+    #[arg(long = "strict", hide = true, conflicts_with = "allow_wider_access")]
+    _strict: bool,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -115,22 +119,13 @@ impl Import {
         } else if policy.level() > Level::TWO {
             call.console.progress("The policy needs feature level 3.");
         }
-        if let Some(first) = notes.iter().find(|note| note.impact == Impact::Wider) {
-            if self.strict {
-                let what = format!(
-                    "{}: line {} may widen access; nothing was written",
-                    first.file, first.line
-                );
-                let remedy = if first.message.contains("--format") {
-                    "give --format flexnet or --format rlm"
-                } else if first.message.contains("--license") {
-                    "name the license with --license, or leave out --strict"
-                } else {
-                    "rewrite that line, or leave out --strict"
-                };
-                return Err(Failure::usage(what).next(remedy));
-            }
-            call.console.progress("warning: review the lines marked WIDER ACCESS before applying");
+        if let Some(first) = notes.iter().find(|note| note.impact == Impact::Wider)
+            && !self.allow_wider_access
+        {
+            let what = format!("nothing was written, because of {}: {first}", first.file);
+            let remedy = "correct each line that is reported as WIDER ACCESS, or accept the wider \
+                          policy with --allow-wider-access";
+            return Err(Failure::usage(what).next(remedy));
         }
         let result = json!({ "file": self.out.as_ref().map(|out| out.to_string_lossy()), "source": policy.source, "notes": notes });
         let Some(out) = &self.out else {

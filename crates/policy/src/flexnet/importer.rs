@@ -12,6 +12,7 @@ use super::maximums::Maximums;
 use super::output::{self, Table, string};
 use super::qualifiers::{Feature, Mapping, remedy};
 use super::reservations::Reservations;
+use super::spellings::Spellings;
 use super::timeouts::Timeouts;
 use super::{Format, Impact, Note, Source};
 use crate::file::{self, SEATS_MAX};
@@ -43,8 +44,9 @@ pub(super) struct Importer {
     shared: BTreeMap<String, usize>,
     /// The policy's name for each group, by member type and name in the file.
     pub(super) groups: BTreeMap<(&'static str, String), String>,
-    /// The first spelling of each user, by its lower case.
-    spellings: BTreeMap<String, String>,
+    /// The groups that have a comment after their members, each with that line.
+    commented_groups: BTreeMap<String, u32>,
+    pub(super) spellings: Spellings,
     pub(super) reservations: Reservations,
     pub(super) maximums: Maximums,
     pub(super) timeouts: Timeouts,
@@ -59,6 +61,7 @@ pub(super) struct Importer {
     // The directive being converted.
     pub(super) line: u32,
     keyword: String,
+    has_inline_comment: bool,
     pub(super) comments: Vec<String>,
 }
 
@@ -101,6 +104,7 @@ impl Importer {
         }
         this.finish_timeouts();
         this.note_joined_includes();
+        this.note_spellings();
         Ok(this)
     }
 
@@ -121,9 +125,11 @@ impl Importer {
             let why = format!("the line is not UTF-8 and was read as {encoding}; check the names");
             self.note(Impact::Changed, why);
         }
-        if directive.has_inline_comment && matches!(kind, Kind::Group(_)) {
-            self.note(Impact::Changed, "the words after # were read as a comment, not as members");
-        }
+        // A group's line has many members, and a rule's has one.
+        let end = if matches!(kind, Kind::Group(_)) { 2 } else { directive.words.len() - 1 };
+        let list = directive.words.get(..end).filter(|_| !self.keyword.starts_with("EXCLUDE"));
+        self.spellings.list = list.map(|words| words.join(" ").to_lowercase());
+        self.has_inline_comment = directive.has_inline_comment;
         for (line, word) in &directive.continuations {
             match (&kind, super::keywords::kind(&word.to_ascii_uppercase())) {
                 // A group checks its own members, and GROUP is also a type of requester.
@@ -148,6 +154,7 @@ impl Importer {
             let grants = matches!(
                 kind,
                 Kind::Access("allow" | "allow_borrow")
+                    | Kind::Reserve
                     | Kind::Exempt
                     | Kind::RoamDays
                     | Kind::RoamCount
@@ -176,7 +183,8 @@ impl Importer {
             (Kind::Access(table), [feature, who @ ..]) => self.access(table, Some(feature), who),
             (Kind::Reserve, [seats, feature, who @ ..]) => {
                 let seats = number(seats, 1)?;
-                let head = self.head("reserve", Some(feature), Impact::Changed)?;
+                // Seats of another license may satisfy the reservation.
+                let head = self.head("reserve", Some(feature), Impact::Wider)?;
                 self.reserve(&head, seats, who)
             }
             (Kind::Maximum, [seats, feature, who @ ..]) => self.maximum(seats, feature, who),
@@ -204,7 +212,10 @@ impl Importer {
             (Kind::Priority, [rank, product, who @ ..]) => {
                 self.priority(number(rank, 0)?, product, who)
             }
-            (Kind::CaseInsensitive, [on]) if on.eq_ignore_ascii_case("ON") => Ok(()),
+            (Kind::CaseInsensitive, [on]) if on.eq_ignore_ascii_case("ON") => {
+                self.spellings.ignores_case = true;
+                Ok(())
+            }
             (Kind::CaseInsensitive, _) => Err("names always ignore case".to_owned()),
             (Kind::Unsupported(impact, why), _) => {
                 self.note(impact, why);
@@ -230,9 +241,17 @@ impl Importer {
             numbered.find(|it| !self.shared.contains_key(&heading(it))).unwrap_or_default()
         });
         let head = heading(name);
+        if self.has_inline_comment {
+            self.commented_groups.insert(name.clone(), self.line);
+            self.note(Impact::Changed, "the words after # were read as a comment, not as members");
+        }
         let table = self.shared_table(head);
-        for member in members {
-            if is_keyword(member) {
+        // In lower case, a keyword such as `max` is a name, unless a type of requester follows.
+        let types = "USER HOST GROUP HOST_GROUP INTERNET INTERNET_GROUP DISPLAY PROJECT";
+        let is_type = |word: &&str| types.split(' ').any(|it| word.eq_ignore_ascii_case(it));
+        let last_type = members.iter().rposition(is_type).unwrap_or(0);
+        for (at, member) in members.iter().enumerate() {
+            if is_keyword(member) || (at < last_type && is_keyword(&member.to_ascii_uppercase())) {
                 let why = format!("{member} was read as a member; check for a stray \\ before it");
                 self.note(Impact::Wider, why);
             }
@@ -389,7 +408,19 @@ impl Importer {
         if !more.is_empty() {
             self.note(impact, "only the first name counts; use a GROUP for several");
         }
-        self.entry(&of.to_ascii_uppercase(), name)
+        let entry = self.entry(&of.to_ascii_uppercase(), name)?;
+        if impact == Impact::Wider {
+            self.check_commented_group(&entry);
+        }
+        Ok(entry)
+    }
+
+    /// Reports a restriction on a group that may lack members.
+    pub(super) fn check_commented_group(&mut self, (key, name): &Entry) {
+        if let Some(line) = self.commented_groups.get(name).filter(|_| *key == "groups") {
+            let why = format!("the words after # on line {line} may be members of this group");
+            self.note(Impact::Wider, why + "; move a comment to a line of its own");
+        }
     }
 
     fn entry(&mut self, of: &str, name: &str) -> Result<Entry, String> {
@@ -408,10 +439,8 @@ impl Importer {
                 Err(format!("{} contains a comma; separate names with spaces", quoted(&name)))
             }
             "USER" => {
-                let first = self.spellings.entry(name.to_lowercase()).or_insert(name.clone());
-                if *first != name && self.format == Format::FlexNet {
-                    let why = format!("{} and {} are one user", quoted(first), quoted(&name));
-                    self.note(Impact::Changed, why);
+                if self.format == Format::FlexNet {
+                    self.spellings.add(&name, self.line);
                 }
                 Ok(("users", name))
             }

@@ -93,6 +93,7 @@ impl Importer {
         }
         self.size += groups.len();
         for group in groups.into_iter().filter(|group| !known.own.contains(group)) {
+            self.check_commented_group(&group);
             let table = self.new_table(head.to_owned());
             self.add(table, group);
         }

@@ -27,9 +27,9 @@ def test_premium_is_kept_for_its_group(own_cluster):
     standard = sell(site, "cad", 70, 1, "--seats", 1)
     premium = sell(site, "cad", 70, 2, "--seats", 2, "--feature-map", 3, "--expiration", day(10))
     (site.home / "cad.opt").write_text('GROUP design ann\nINCLUDE "cad SIGN=AB" GROUP design\n')
-    assert "--license" in site.run("policy", "import", "cad.opt", "--strict", code=2).stderr
+    assert "--license" in site.run("policy", "import", "cad.opt", code=2).stderr
     mapping = ("--license", f"cad:SIGN=AB={premium}")
-    site.run("policy", "import", "cad.opt", "--strict", *mapping, "-o", "policy.toml")
+    site.run("policy", "import", "cad.opt", *mapping, "-o", "policy.toml")
     assert site.json("policy", "apply", "policy.toml")["warnings"] == []
     (site.home / "shown.toml").write_text(site.run("policy", "show").stdout)
     assert not site.json("policy", "apply", "shown.toml")["applied"]

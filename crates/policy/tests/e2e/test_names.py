@@ -63,10 +63,10 @@ def test_invisible_characters_exempt_nobody(cluster):
 
 def test_an_import_asks_for_the_format_when_it_matters(cluster):
     options = "group design ann\nincludeall internet 10.1.*.*\ninclude cad group design\n"
-    assert "--format" in imported(cluster, options, "--strict", code=2).stderr
+    assert "--format" in imported(cluster, options, code=2).stderr
     imported(cluster, options, "--strict", "--format", "flexnet")
     assert "deny_borrow" in imported(cluster, "ROAM_MAX_DAYS -1 cad\n").stdout
-    done = imported(cluster, "INCLUDE cad user ann _id=7\n", "--format", "rlm")
+    done = imported(cluster, "INCLUDE cad user ann _id=7\n", "--format", "rlm", code=2)
     assert "_id=7" in done.stderr
 
 

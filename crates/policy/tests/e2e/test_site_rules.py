@@ -35,7 +35,7 @@ def site(cluster):
     cluster.license("fem", "--seats", 9)
     (cluster.home / "cad.opt").write_text(FLEXNET)
     (cluster.home / "fem.opt").write_text(RLM)
-    imported = cluster.run("policy", "import", "cad.opt", "fem.opt").stdout
+    imported = cluster.run("policy", "import", "cad.opt", "fem.opt", "--allow-wider-access").stdout
     firm = license_id.split(":")[0]
     own = f'[[max_ttl]]\nvendor = {firm}\nttl = "10m"\n'
     (cluster.home / "policy.toml").write_text(f'time_zone = "{ZONE}"\n{imported}\n{own}')

@@ -134,8 +134,34 @@ fn every_lost_restriction_is_reported_as_wider() {
         "BORROW_LOWWATER cad some",
         "EXCLUDE cad:VERSION=2.0 USER a",
         "GROUP g a \\\nEXCLUDE cad USER b",
+        "GROUP g a \\\nexclude cad user b",
+        "RESERVE 1 cad:SIGN=AB USER a",
+        "INCLUDE cad USER A",
     ] {
         assert_eq!(import(format!("GROUP first a\n{line}")).1, [(2, Wider)], "{line}");
+    }
+}
+
+#[test]
+fn two_spellings_of_a_user_are_wider_only_if_their_rights_differ() {
+    for (text, impact) in [
+        ("INCLUDE cad USER Ann\nINCLUDE fem USER ann", Wider),
+        ("GROUP a Ann\nGROUP b ann", Wider),
+        ("INCLUDE cad USER Ann\nINCLUDE cad USER ann", Changed),
+        ("GROUP a ann Ann\nGROUP b Ann ann max", Changed),
+        ("EXCLUDE cad USER Ann\nEXCLUDE fem USER ann", Changed),
+        ("GROUP a Ann\nGROUP b ann\nGROUPCASEINSENSITIVE ON", Changed),
+    ] {
+        assert_eq!(import(text).1, [(2, impact)], "{text}");
+    }
+}
+
+#[test]
+fn a_comment_in_a_group_is_wider_only_where_the_group_is_restricted() {
+    let group = "GROUP g a #b c\n";
+    assert_eq!(import(format!("{group}INCLUDE cad GROUP g")).1, [(1, Changed)]);
+    for line in ["EXCLUDE cad GROUP g", "MAX 1 cad GROUP g", "MAX 1 cad GROUP ALL_GROUPS"] {
+        assert_eq!(import(format!("{group}{line}")).1, [(1, Changed), (2, Wider)], "{line}");
     }
 }
 

@@ -86,7 +86,7 @@ fn what_cannot_be_mapped_is_reported() {
     let mapping = ["cad:SIGN=AB=7:1:2"];
     for (text, mappings, impact, expected) in [
         ("INCLUDE cad:SIGN=AB USER a", &[][..], Wider, "--license \"cad:SIGN=AB=ID\""),
-        ("RESERVE 1 cad:SIGN=AB USER a", &mapping, Changed, "only INCLUDE and EXCLUDE"),
+        ("RESERVE 1 cad:SIGN=AB USER a", &mapping, Wider, "only INCLUDE and EXCLUDE"),
         ("INCLUDE_BORROW cad:SIGN=AB USER a", &mapping, Wider, "only INCLUDE and EXCLUDE"),
         ("INCLUDE cad:SIGN=AB USER a\nINCLUDE cad USER b", &mapping, Changed, "both lists"),
     ] {
