@@ -79,6 +79,12 @@ impl<'a> SalesFile<'a> {
         ))
     }
 
+    /// The columns that are not imported.
+    pub(super) fn ignored_columns(&self) -> Vec<String> {
+        let ignored = self.columns.iter().filter(|name| !name.is_empty() && !is_known(name));
+        ignored.map(|name| format!("{name:.200}")).collect()
+    }
+
     fn read(&self, cells: &[String]) -> Result<SaleRow> {
         let (mut row, mut checks) = (SaleRow::default(), Checks::default());
         let cells = cells.iter().map(|it| plain_cell(it));
@@ -89,6 +95,7 @@ impl<'a> SalesFile<'a> {
                     let why = format!("Cell {} has no header. Check the row's quotes.", index + 1);
                     return Err(Error::field("row", why));
                 }
+                _ if !is_known(name) => {}
                 ("key", _) => row.key = checks.ok(name, ticket_code(&text)).unwrap_or_default(),
                 ("customer", _) => row.customer = text,
                 ("item", _) => row.item = text,
@@ -180,17 +187,46 @@ fn column_name(header: &str) -> String {
 fn check_columns(columns: &[String]) -> Result<()> {
     let mut checks = Checks::default();
     for (index, name) in columns.iter().enumerate().filter(|it| !it.1.is_empty()) {
-        let is_known = SALE_COLUMNS.contains(&name.as_str())
-            || matches!(name.split_once('.'), Some(("customer" | "ticket", _)))
-            || parse::<Terms>(json!({name: null})).is_ok();
-        let (field, usual) = (format!("column {name:.200}"), SALE_COLUMNS.join(", "));
-        let why = format!(
-            "Name it after a term or one of: {usual}. For a private field, write customer.NAME or ticket.NAME."
-        );
-        checks.require(&field, is_known, why);
-        checks.require(&field, !columns[..index].contains(name), "The header has it twice.");
+        let field = format!("column {name:.200}");
+        if is_known(name) {
+            checks.require(&field, !columns[..index].contains(name), "The header has it twice.");
+        } else if let Some(meant) = intended_column(name, columns) {
+            let why = format!(
+                "Did you mean {meant}? If not, remove it, or name it ticket.NAME to keep it."
+            );
+            checks.require(&field, false, why);
+        }
     }
     checks.finish()
+}
+
+fn is_known(column: &str) -> bool {
+    SALE_COLUMNS.contains(&column)
+        || Terms::NAMES.contains(&column)
+        || matches!(column.split_once('.'), Some(("customer" | "ticket", _)))
+}
+
+/// The missing column that an unknown one resembles. To ignore `seat` or `expiration_date` would
+/// sell the item's default instead.
+fn intended_column(name: &str, columns: &[String]) -> Option<String> {
+    let name = format!("{name:.200}");
+    if let Some((owner, field)) = name.split_once('.')
+        && let Some(owner) = closest(owner, &["customer", "ticket"])
+    {
+        return Some(format!("{owner}.{field}"));
+    }
+    let known = SALE_COLUMNS.iter().chain(Terms::NAMES).copied();
+    let missing = Vec::from_iter(known.filter(|known| !columns.iter().any(|it| it == known)));
+    let words = format!("_{}_", name.replace(|it: char| !it.is_alphanumeric(), "_"));
+    let is_named = |known: &&str| {
+        words.contains(&format!("_{known}_"))
+            || (*known == "expiration" && words.contains("_expir"))
+    };
+    closest(&name, &missing).or_else(|| missing.iter().copied().find(is_named)).map(str::to_owned)
+}
+
+fn closest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
+    similar::get_close_matches(word, known, 1, 0.7).pop()
 }
 
 /// Without the apostrophes that keep an exported cell from being run as a formula.
@@ -324,6 +360,34 @@ mod tests {
             let text = format!("key,customer,item\n1,a,b\n{}\n2,a,b", filling.repeat(2 << 20));
             let rows = SalesFile::new(&text, None).unwrap().map(|(line, row)| (line, row.is_ok()));
             assert_eq!(Vec::from_iter(rows), [(2, true), (3, false)], "{filling}");
+        }
+    }
+
+    #[test]
+    fn an_unknown_column_is_ignored_unless_it_resembles_a_missing_one() {
+        let open = |columns: &str| {
+            let text = format!("key,customer,item,{columns}\n1,a,b,2,3");
+            let mut file = SalesFile::new(&text, None).map_err(|why| why.to_string())?;
+            assert!(file.next().unwrap().1.unwrap().metadata.is_empty());
+            Ok::<_, String>(file.ignored_columns())
+        };
+        for name in
+            ["remarks", "notes", "comment", "country", "phone", "invoice.no", "customer_city"]
+        {
+            assert_eq!(open(&format!("{name},{name}")).unwrap(), [name, name]);
+        }
+        assert_eq!(open("seats,Old seats").unwrap(), ["old_seats"]);
+        for (name, meant) in [
+            ("seat", "seats"),
+            ("Saets", "seats"),
+            ("No. of seats", "seats"),
+            ("paid_thru", "paid_through"),
+            ("Expiration date", "expiration"),
+            ("Expires", "expiration"),
+            ("Customer ref", "customer_reference"),
+            ("custmer.Region", "customer.Region"),
+        ] {
+            assert!(open(name).unwrap_err().contains(&format!("mean {meant}?")), "{name}");
         }
     }
 

@@ -50,6 +50,8 @@ pub(crate) struct SalesImported {
     pub guessable_lines: Vec<u64>,
     /// The lines without a customer number that add another user to a customer of the same name.
     pub namesake_lines: Vec<u64>,
+    /// The columns that the portal does not know, and does not import.
+    pub ignored_columns: Vec<String>,
     /// The file is not Unicode, and its code page is a guess.
     pub encoding_guessed: bool,
     /// The name of that code page.
@@ -127,6 +129,7 @@ impl Portal {
         let (mut tx, mut outcome) = (self.read(&Actor::portal()).await?, SalesImported::default());
         let (mut keys, mut customers, mut errors) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let mut addresses = BTreeMap::new();
+        outcome.ignored_columns = rows.ignored_columns();
         tx.keep_statements();
         for (count, (line, row)) in (1..).zip(rows) {
             if count > ROWS_MAX {
@@ -379,6 +382,13 @@ impl fmt::Display for SalesImported {
                 "\nRows with the same customer name and another user: {}. They count as one customer. \
                  For different buyers, fill in customer_reference, or change the imported ticket's customer.",
                 listed(&self.namesake_lines)
+            )?;
+        }
+        if !self.ignored_columns.is_empty() {
+            write!(
+                f,
+                "\nIgnored columns: {}. To keep one, name it after a term, or customer.NAME or ticket.NAME.",
+                common::text::visible(&self.ignored_columns.join(", "))
             )?;
         }
         if let Some(encoding) = self.encoding {

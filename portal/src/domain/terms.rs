@@ -96,6 +96,10 @@ macro_rules! optional_terms {
             #[serde(skip_serializing_if = "Option::is_none")]
             pub $name: Option<$kind $(<$($of),+>)?>,)+
         }
+
+        impl Terms {
+            pub(super) const NAMES: &[&str] = &[$(stringify!($name)),+];
+        }
     };
 }
 

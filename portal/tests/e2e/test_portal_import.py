@@ -128,10 +128,21 @@ def test_all_bad_rows_are_named_and_nothing_is_imported(shop):
     good = f"key,customer,item,seats,paid_through\n{KEY},a,CAD,1,{day(9)}\n"
     errors = upload(shop, good + "\n".join(row for _, row in bad), 422)["fields"]
     assert [it["field"] for it in errors] == [f"line {n}, {it[0]}" for n, it in enumerate(bad, 3)]
-    assert "column seat:" in upload(shop, good.replace("seats", "seat"), 422)["message"]
+    assert (
+        "column seat: Did you mean seats?"
+        in upload(shop, good.replace("seats", "seat"), 422)["message"]
+    )
     czech = good.replace(",a,", ",Jiří Dvořák,").encode("cp1250")
     assert '"Jiří" in windows-1250' in upload(shop, czech, 422)["message"]
     assert not shop.api.get("customers")["items"]
+
+
+def test_an_extra_column_is_ignored_and_named(shop, tmp_path):
+    file = tmp_path / "sales.csv"
+    file.write_text(f"key,customer,item,Remarks,seats,paid_through\n{KEY},a,CAD,Call,7,{day(9)}\n")
+    assert upload(shop, file.read_text(), dry_run=True)["ignored_columns"] == ["remarks"]
+    assert "Ignored columns: remarks." in shop.run("import-sales", file).stdout
+    assert b",7," in export(shop) and b"Call" not in export(shop)
 
 
 def test_a_killed_import_is_completed_by_repeating_it(tmp_path):
