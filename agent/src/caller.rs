@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use axum::http::Extensions;
 use nix::errno::Errno;
 use nix::unistd::User;
+use rest::idle::Activity;
 use serde::{Deserialize, Serialize};
 use wire::v2::Requester;
 
@@ -42,13 +43,22 @@ pub(crate) struct Caller {
     pub(crate) is_remote: bool,
     /// The marker of a gRPC client that wants its leases released when it dies.
     pub(crate) marker: Option<String>,
+    /// The state of its connection.
+    pub(crate) activity: Activity,
 }
 
 impl Caller {
     pub(crate) fn anonymous(owner: Owner) -> Self {
         let is_remote =
             matches!(owner, Owner::Address(address) if !address.to_canonical().is_loopback());
-        Self { owner, user: None, pid: None, is_remote, marker: None }
+        Self {
+            owner,
+            user: None,
+            pid: None,
+            is_remote,
+            marker: None,
+            activity: Activity::default(),
+        }
     }
 
     pub(crate) fn of(extensions: &Extensions) -> &Self {

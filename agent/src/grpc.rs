@@ -8,7 +8,6 @@ use std::sync::Arc;
 use axum::Router;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
-use rest::idle::Activity;
 use tonic::{Request, Response, Status, Streaming};
 use trine_client::{Client, Outcome, Reason};
 use wire::seats::SeatRequest;
@@ -125,12 +124,11 @@ impl v2::licensing_server::Licensing for Grpc {
     ) -> Reply<Self::SessionStream> {
         let (grpc, caller) = (self.clone(), Caller::of_grpc(&request));
         let server = self.server(&request)?.cloned();
-        let activity = request.extensions().get::<Activity>().cloned().unwrap_or_default();
-        let connection = activity.clone();
+        let connection = caller.activity.clone();
         // It answers what it has read. The client sends the rest again.
         let requests = request.into_inner().take_until(async move { connection.evicted().await });
         let calls = requests.map(move |request| {
-            let call = activity.begin_call();
+            let call = caller.activity.begin_call();
             let answer = grpc.clone().answer(caller.clone(), server.clone(), request);
             answer.inspect(|_| drop(call)).boxed()
         });

@@ -11,10 +11,11 @@ mod upstream;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rest::LeaseRef;
+use rest::idle::{Activity, TOO_MANY_WAITERS, Wait};
 use trine_client::retry::is_undecided;
 use trine_client::{Client, Failure, Outcome, Reason};
 
@@ -24,7 +25,7 @@ use self::record::{End, Grant, Lease, Record};
 pub(crate) use self::record::{Lifetime, Request};
 use self::table::Table;
 use crate::caller::Owner;
-use crate::error::no_such_lease;
+use crate::error::{failure, no_such_lease};
 use crate::seats::{Saved, Seats};
 use crate::{Config, Uptime, lock, millis};
 
@@ -63,6 +64,22 @@ pub(crate) struct Order {
     pub(crate) nonce: Option<Challenge>,
     /// The idempotency key, scoped to the owner.
     pub(crate) key: Option<u128>,
+    /// The caller's connection.
+    pub(crate) activity: Activity,
+    /// Set once the order could not be decided at once.
+    pub(crate) waiting: OnceLock<Wait>,
+}
+
+impl Order {
+    /// Counts the caller's connection as waiting, unless too many are.
+    fn keep_waiting(&self) -> Result<(), Failure> {
+        if self.wait_ms > 0 && self.waiting.get().is_none() {
+            // The request may be queued, so it must be withdrawn.
+            let refused = || failure(Outcome::Unknown, Reason::Overloaded, TOO_MANY_WAITERS);
+            drop(self.waiting.set(self.activity.begin_wait().ok_or_else(refused)?));
+        }
+        Ok(())
+    }
 }
 
 /// A granted or renewed lease, as its holder sees it.

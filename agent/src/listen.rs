@@ -18,7 +18,7 @@ use common::failure::Failure;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use rest::idle::{Activity, OpenCall};
+use rest::idle::OpenCall;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
@@ -98,7 +98,6 @@ pub(crate) struct Server {
 struct Connection {
     server: Arc<Server>,
     caller: Caller,
-    activity: Activity,
     /// Present if the connection is beyond the limit.
     overloaded: Option<OpenCall>,
 }
@@ -121,7 +120,7 @@ impl Server {
             let Some(mut connection) = self.admit(Owner::Uid(peer.uid())) else { continue };
             connection.caller.pid = peer.pid().filter(|pid| *pid > 0);
             if let Some(pid) = connection.caller.pid {
-                connection.activity.name_caller(format!("process {pid}"));
+                connection.caller.activity.name_caller(format!("process {pid}"));
             }
             let names = Arc::clone(&names);
             tokio::spawn(async move {
@@ -139,7 +138,7 @@ impl Server {
             if peer.ip().is_loopback()
                 && let Some(connection) = self.admit(Owner::Loopback)
             {
-                connection.activity.name_caller(peer.to_string());
+                connection.caller.activity.name_caller(peer.to_string());
                 drop(stream.set_nodelay(true));
                 tokio::spawn(connection.serve(Box::new(stream)));
             }
@@ -166,8 +165,8 @@ impl Server {
             Admission::Overloaded(activity, call) => (activity, Some(call)),
             Admission::Refused => return None,
         };
-        let caller = Caller::anonymous(owner);
-        Some(Connection { server: Arc::clone(self), caller, activity, overloaded })
+        let caller = Caller { activity, ..Caller::anonymous(owner) };
+        Some(Connection { server: Arc::clone(self), caller, overloaded })
     }
 }
 
@@ -177,7 +176,7 @@ impl Connection {
         tokio::select! {
             biased;
             done = work => Some(done),
-            () = self.activity.evicted() => None,
+            () = self.caller.activity.evicted() => None,
             () = sleep(OVERLOADED_STAY), if self.overloaded.is_some() => None,
         }
     }
@@ -205,13 +204,11 @@ impl Connection {
         let latest = Arc::clone(&undo);
         let router =
             if self.overloaded.is_some() { &self.server.overloaded } else { &self.server.router };
-        let (router, caller, activity) =
-            (router.clone(), self.caller.clone(), self.activity.clone());
+        let (router, caller) = (router.clone(), self.caller.clone());
         let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
             request.extensions_mut().insert(caller.clone());
-            request.extensions_mut().insert(activity.clone());
             // Only a session has a reply that is streamed, and it counts its own calls.
-            let call = activity.begin_call();
+            let call = caller.activity.begin_call();
             let (response, latest) = (router.clone().oneshot(request), Arc::clone(&latest));
             lock(&latest).take();
             async move {
@@ -226,7 +223,7 @@ impl Connection {
                 serving.as_mut().graceful_shutdown();
                 tokio::select! {
                     served = serving => served,
-                    () = self.activity.grace_ended() => return,
+                    () = self.caller.activity.grace_ended() => return,
                     () = sleep(OVERLOADED_STAY), if self.overloaded.is_some() => return,
                 }
             }
@@ -250,6 +247,6 @@ fn is_broken_pipe(error: &(dyn Error + 'static)) -> bool {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock(&self.server.limits).closed(&self.caller.owner, &self.activity);
+        lock(&self.server.limits).closed(&self.caller.owner, &self.caller.activity);
     }
 }

@@ -35,6 +35,8 @@ impl Backend for RestApi {
             nonce: request.nonce.as_slice().try_into().ok().zip(Some(request.proof_format)),
             key: order.key.map(|key| key.request_id(&caller.scope(&self.0.machine))),
             requests: Request::split(request, lifetime),
+            activity: caller.activity.clone(),
+            ..Order::default()
         };
         let held = match order.key {
             Some(key) => self.0.acquire_once(&caller.owner, &order, key).await?,

@@ -22,7 +22,6 @@ mod grpc;
 mod json;
 mod listing;
 mod origin;
-mod quota;
 mod reporting;
 mod rest;
 mod seats;

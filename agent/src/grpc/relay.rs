@@ -87,6 +87,11 @@ async fn acquire(
     mut request: SeatRequest,
 ) -> Result<Answer, Failure> {
     request.requester = caller.requester(request.requester, &leases.current_machine());
+    let wait = (request.wait_until_ms > 0).then(|| caller.activity.begin_wait());
+    if let Some(None) = wait {
+        // Not zero, by which the client library would not recognize a poll.
+        request.hold_open_ms = request.hold_open_ms.min(1);
+    }
     let retention_ms = request.ttl_ms.max(request.borrow_ms).min(TTL_MS_MAX) + RETENTION_MARGIN_MS;
     let mut ids = vec![id(&request.items[0].lease)?];
     for (position, item) in request.items[1..].iter_mut().enumerate() {

@@ -102,7 +102,9 @@ impl Leases {
                 Err(failure) => {
                     let pause =
                         attempts.failed(failure.into(), self.uptime.now(), || self.jitter());
-                    sleep(pause.map_err(overall)?).await;
+                    let pause = pause.map_err(overall)?;
+                    order.keep_waiting()?;
+                    sleep(pause).await;
                     continue;
                 }
             };
@@ -115,6 +117,7 @@ impl Leases {
                 return granted(reply, attempt, millis(sent.0));
             };
             attempts.queued(queued, reply.envelope.stamp_ms, self.uptime.now()).map_err(overall)?;
+            order.keep_waiting()?;
         }
     }
 

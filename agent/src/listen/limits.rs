@@ -1,4 +1,5 @@
 //! The connection limits of a listener. At a limit, the longest idle connection makes room.
+//! Connections that wait for a seat may use three quarters of a limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rest::idle::{Activity, CLOSING_MAX, OpenCall, busiest_caller, longest_idle};
+use rest::quota::Quota;
 use tokio::time::Instant;
 
 use crate::caller::Owner;
@@ -47,13 +49,21 @@ pub(super) enum Admission {
 pub(super) struct Limits {
     /// Invariant: no list is empty.
     open: BTreeMap<Owner, Vec<Activity>>,
+    waiting: Arc<Quota>,
+    waiting_by_owner: Arc<Quota>,
     counters: Arc<Counters>,
     warned: Option<Instant>,
 }
 
 impl Limits {
     pub(super) fn new(counters: Arc<Counters>) -> Self {
-        Self { open: BTreeMap::new(), counters, warned: None }
+        Self {
+            open: BTreeMap::new(),
+            waiting: Quota::new(CONNECTIONS_MAX * 3 / 4),
+            waiting_by_owner: Quota::new(CONNECTIONS_PER_OWNER_MAX * 3 / 4),
+            counters,
+            warned: None,
+        }
     }
 
     /// Counts a new connection until [`Self::closed`], unless it is refused.
@@ -74,6 +84,8 @@ impl Limits {
             return Admission::Refused;
         }
         let activity = Activity::default();
+        activity.limit_waits(&self.waiting, String::new());
+        activity.limit_waits(&self.waiting_by_owner, format!("{owner:?}"));
         self.open.entry(owner.clone()).or_default().push(activity.clone());
         if has_room {
             return Admission::Admitted(activity);

@@ -1,5 +1,6 @@
-"""One program leaks connections to an agent or a server, and its neighbors are still served."""
+"""Leaked and waiting connections fill an agent or a server, and holders are still served."""
 
+import http.client
 import json
 import os
 import resource
@@ -7,12 +8,12 @@ import select
 import socket
 import ssl
 import subprocess
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
-from agent_support import Agent, send
+from agent_support import Agent, receive, send
 from test_serve import site, vendor_keys  # noqa: F401
 
 from conftest import eventually
@@ -237,3 +238,66 @@ def test_a_single_server_closes_idle_connections(site, leaked, kind):  # noqa: F
     site.run("run", "cad", "--", "true", env=site.as_user())
     [finding] = findings(site)
     assert "refused 0 new" in finding["what"]
+
+
+def rest_call(connect, path, body):
+    """Sends a request on a new connection, as curl does."""
+    connection = http.client.HTTPConnection("localhost")
+    connection.sock = connect()
+    connection.sock.settimeout(60)
+    send(connection, "POST", path, body)
+    return closing(connection)
+
+
+def assert_waiters_are_refused_first(server, leaked, connect, env, limit):
+    """`scarce` has two seats and `spare` has one. More callers wait than `limit` has room for."""
+    job = hold(server, env, "scarce")
+    with rest_call(connect, "/v1/leases", {"product": "scarce", "ttl": 600}) as connection:
+        lease = receive(connection, 201)
+
+    def waiters():
+        products = server.json("products")["products"]
+        return next(it["queue"] for it in products if it["name"] == "scarce")
+
+    waits, admitted = {"product": "scarce", "wait": 600}, limit * 3 // 4
+    for number in range(1, admitted + 1):
+        leaked.enter_context(rest_call(connect, "/v1/leases", waits))
+        if number % 128 == 0:
+            eventually(lambda: waiters() == number)  # noqa: B023
+    for _ in range(limit + 22 - admitted):
+        with rest_call(connect, "/v1/leases", waits) as connection:
+            reply = connection.getresponse()
+            assert (reply.status, reply.getheader("Retry-After")) == (429, "1")
+            assert "reserved for renewals" in json.load(reply)["detail"]
+    eventually(lambda: waiters() == admitted)
+
+    # A gRPC waiter beyond the limit polls, and keeps its position.
+    polling = server.start("run", "scarce", "--wait", "10m", "--", "true", env=env)
+    eventually(lambda: waiters() == admitted + 1)
+    with rest_call(connect, f"/v1/leases/{lease['id']}/renew", {}) as connection:
+        receive(connection, 200)
+    server.run("run", "spare", "--wait", "1m", "--", "true", env=env)
+    with rest_call(connect, "/v1/leases", {"product": "spare", "wait": 60}) as connection:
+        receive(connection, 201)
+    with pytest.raises(subprocess.TimeoutExpired):
+        job.wait(11)
+    assert (polling.poll(), waiters()) == (None, admitted + 1)
+    leaked.close()
+    eventually(lambda: waiters() == 1)
+    job.stdin.close()
+    assert (job.wait(), polling.wait(60)) == (0, 0)
+
+
+@pytest.mark.parametrize("through", ["server", "agent"])
+def test_waiters_leave_room_for_holders(site, leaked, through):  # noqa: F811
+    site.set_up()
+    for product, seats in [("scarce", 2), ("spare", 1)]:
+        site.license(product, "--seats", seats, "--hosting", "server")
+    if through == "agent":
+        agent = Agent(site, "waiters", env=site.as_user())
+        connect, env, limit = to_agent(agent, False), agent.env(), AGENT_LIMIT
+    else:
+        file, env, limit = site.as_user()["TRINE_CREDENTIALS"], site.as_user(), SERVER_LIMIT
+        connect = to_server(f"127.0.0.1:{site.port}", file, [file])
+    assert_waiters_are_refused_first(site, leaked, connect, env, limit)
+    assert "limit reached" not in (agent if through == "agent" else site).log.read_text()

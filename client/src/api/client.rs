@@ -182,7 +182,10 @@ impl Client {
             (Lane::Short, Duration::ZERO)
         };
         let call = &call;
+        let is_short_poll = lane == Lane::Short && !hold_open.is_zero();
         let once = |endpoint, within| async move {
+            let _permit =
+                if is_short_poll { rpc.short_poll_permits.acquire().await.ok() } else { None };
             rpc.send(None, call, &endpoint, lane, within + extra).await
         };
         Ok(rpc.with_retries(rpc.default_deadline(), once).await?.reply)

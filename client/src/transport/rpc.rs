@@ -38,6 +38,9 @@ use crate::types::time::ClusterTime;
 
 /// The maximum number of concurrent long polls. Further queued acquires poll at intervals.
 const LONG_POLLS_MAX: usize = 100;
+/// The most of those further polls that are in flight. They share a session with renewals, which
+/// must not queue behind thousands of them.
+const SHORT_POLLS_MAX: usize = 128;
 /// The minimum interval between probes of a server that is down.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -48,6 +51,7 @@ pub(crate) struct RpcClient {
     /// An operating system object that shows a local agent that this client is alive.
     _marker: Option<Arc<trine_os::marker::Marker>>,
     pub(crate) long_poll_permits: Semaphore,
+    pub(crate) short_poll_permits: Semaphore,
     /// The portal of a sign-in, or else the configured addresses.
     pub(crate) name: String,
     pub(crate) is_additional: bool,
@@ -146,6 +150,7 @@ impl RpcClient {
             is_down: AtomicBool::new(false),
             probe_at: Mutex::new(Moment(Duration::ZERO)),
             long_poll_permits: Semaphore::new(LONG_POLLS_MAX),
+            short_poll_permits: Semaphore::new(SHORT_POLLS_MAX),
             sessions: options.sessions,
             renewer: options.renewer,
             observer: options.observer,

@@ -11,6 +11,7 @@ pub mod idle;
 mod openapi;
 mod outcome;
 mod problem;
+pub mod quota;
 mod reply;
 pub mod reports;
 mod request;

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::rest::quota::Quota;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
@@ -23,7 +24,6 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::error::{self, ApiError};
-use super::quota::Quota;
 use super::roles::Call;
 use super::{ErrorMapper, rest};
 use crate::api::concurrency::{Full, Limiter, Place};
@@ -32,10 +32,11 @@ use crate::base::config::Limits;
 use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::Metrics;
 use crate::base::throttle::Throttle;
-use crate::net::http::Admission;
+use crate::net::http::{Admission, LongCallState};
 use crate::net::identity::{
     Caller, FromProxy, NoCaller, Peer, Role, application, bearer_token, caller_of, token_digest,
 };
+use crate::net::listener::waiting_max;
 
 /// The timeout for the start of a response. It ends calls whose request body never arrives. A
 /// queued gRPC acquire is held open for at most 5 s, which is well below it.
@@ -77,6 +78,7 @@ pub struct Gate {
     /// A separate limit for the `ContentKey` calls of hosted accounts.
     account_content_keys: Limiter,
     account_connections: Arc<Quota>,
+    account_waiting_connections: Arc<Quota>,
     account_warnings: Throttle,
     calls_per_session: usize,
     request_bytes: u32,
@@ -109,6 +111,7 @@ impl Gate {
             renewals: Limiter::new(limits),
             account_content_keys: Limiter::new(limits).per_account(ACCOUNT_CONTENT_KEYS_MAX),
             account_connections: Quota::new(limits.connections as usize / 4),
+            account_waiting_connections: Quota::new(waiting_max(limits.connections) / 4),
             account_warnings: Throttle::default(),
             calls_per_session: usize::try_from(limits.streams_per_connection).unwrap_or(usize::MAX),
             request_bytes: limits.request_bytes,
@@ -183,7 +186,16 @@ impl Gate {
         if let (Some(account), Some(admission)) =
             (caller.subject.account(), request.extensions.get::<Admission>())
         {
-            if !admission.count(|| self.account_connections.claim(account)) {
+            let claim = || {
+                let claim = self.account_connections.claim(account)?;
+                if let Some(connection) = request.extensions.get::<LongCallState>() {
+                    connection
+                        .activity
+                        .limit_waits(&self.account_waiting_connections, account.to_owned());
+                }
+                Some(claim)
+            };
+            if !admission.count(claim) {
                 return Err(self.account_overloaded(&caller, "connections"));
             }
             // The connection stops counting as anonymous even if the call is refused below, because

@@ -9,9 +9,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ledger::name::Subject;
+use rest::quota::{Claim, Quota};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::quota::{Claim, Quota};
 use crate::base::config::Limits;
 
 /// The maximum number of calls in flight for one account. Summed over three nodes it is less than

@@ -9,12 +9,14 @@ use std::net::IpAddr;
 
 use ledger::command::Requester;
 use ledger::name::Name;
+use rest::idle::Activity;
 use tonic::Status;
 use wire::v2;
 
 use super::ErrorMapper;
 use super::concurrency::Place;
 use super::error::{self, ApiError};
+use crate::net::http::LongCallState;
 use crate::net::identity::{Caller, NoCaller, Peer};
 
 /// The caller, address and concurrency permit that authorization established for one call.
@@ -24,6 +26,7 @@ pub(super) struct Origin {
     /// The client's address. It comes from the PROXY header if the call came through a balancer.
     pub(super) address: Option<IpAddr>,
     pub(super) permit: Option<Place>,
+    pub(super) connection: Activity,
 }
 
 impl ErrorMapper {
@@ -33,6 +36,10 @@ impl ErrorMapper {
             caller: caller.ok_or_else(|| self.to_status(error::no_caller(&NoCaller::Nobody)))?,
             address: extensions.get::<Peer>().map(|peer| peer.address),
             permit: extensions.get::<Place>().cloned(),
+            connection: extensions
+                .get::<LongCallState>()
+                .map(|it| it.activity.clone())
+                .unwrap_or_default(),
         })
     }
 }

@@ -126,7 +126,12 @@ impl Session {
         let call = call.ok_or_else(no_call)?;
         let AuthorizedCall { caller, permit, mut call_guard } =
             session_auth.authorize(name(&call))?;
-        let origin = Origin { caller, address: *address, permit: Some(permit.clone()) };
+        let origin = Origin {
+            caller,
+            address: *address,
+            permit: Some(permit.clone()),
+            connection: activity.clone(),
+        };
         let answer = dispatch(seats, origin, call).await;
         call_guard.code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
         answer

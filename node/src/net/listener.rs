@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 pub use plain::PlainIncoming;
 pub use proxy_protocol as proxy;
 pub use slots::Slots;
-pub(crate) use slots::{Slot, address_key};
+pub(crate) use slots::{Slot, address_key, waiting_max};
 pub use tcp::LateListener;
 pub(crate) use threads::ClientThreads;
 pub use tls::{Door, TlsIncoming};

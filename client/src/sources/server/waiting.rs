@@ -107,8 +107,13 @@ impl Acquisition<'_> {
             None => (Lane::Short, Duration::ZERO),
         };
         attempts.sending(rpc.now(), hold_open);
-        rpc.with_retries(self.deadline_of(attempts), |endpoint, within| {
-            self.send_once(request, hold_open, endpoint, lane, within + hold_open)
+        rpc.with_retries(self.deadline_of(attempts), |endpoint, within| async move {
+            let _permit = if lane == Lane::Short {
+                rpc.short_poll_permits.acquire().await.ok()
+            } else {
+                None
+            };
+            self.send_once(request, hold_open, endpoint, lane, within + hold_open).await
         })
         .await
     }

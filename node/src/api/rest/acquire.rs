@@ -13,6 +13,7 @@ use http::Extensions;
 use ledger::command::{LeaseId, LogId};
 use ledger::limits::{SESSION_MILLIS, WAIT_AHEAD_MILLIS};
 use license::proof::ProofError;
+use rest::idle::TOO_MANY_WAITERS;
 use rest::{DEFAULT_RELEASE_KEY, Lease, LeaseRef, Problem, SeatOrder};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
@@ -131,6 +132,9 @@ impl Attempt<'_> {
 
     /// Polls for the caller until the ledger grants or refuses, across leader changes.
     async fn wait(&self) -> Result<SeatReply, Problem> {
+        let Some(_wait) = self.node.origin(self.context)?.connection.begin_wait() else {
+            return Err(Problem::new("OVERLOADED", "unknown", TOO_MANY_WAITERS));
+        };
         let Some(_held) = self.context.get::<Place>().and_then(Place::hold_open) else {
             return Err(self.unknown_outcome(error::not_answered(&NotAnswered::Overloaded)));
         };

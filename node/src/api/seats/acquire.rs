@@ -49,7 +49,7 @@ impl Seats {
         let awaited =
             request::products(&acquire, &options).filter(|_| acquire.wait_until.is_some());
         let awaited = Vec::from_iter(awaited.map(|product| acquire.subject.pool(product)));
-        let reply = self.acquire_or_wait(acquire, options, hold_open, origin.permit).await;
+        let reply = self.acquire_or_wait(acquire, options, hold_open, &origin).await;
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
         {
@@ -111,7 +111,7 @@ impl Seats {
         acquire: Acquire,
         mut options: Vec<AcquireOption>,
         hold_open: Duration,
-        permit: Option<Place>,
+        origin: &Origin,
     ) -> Result<Reply, NotAnswered> {
         let end = Instant::now() + hold_open;
         let may_wait = acquire.wait_until.is_some() && !hold_open.is_zero();
@@ -132,10 +132,16 @@ impl Seats {
             Command::AcquireWith(AcquireWith { acquire, options })
         };
         let reply = self.service.submit(command).await?;
-        let (Outcome::Queued(_), Some(mut waiter)) = (&reply.outcome, waiter) else {
+        if !matches!(reply.outcome, Outcome::Queued(_)) {
+            return Ok(reply);
+        }
+        // A caller that polls waits too, so this also counts a call that is not held open.
+        let Some((_wait, mut waiter)) = origin.connection.begin_wait().zip(waiter) else {
             return Ok(reply);
         };
-        let Some(_held) = permit.and_then(|permit| permit.hold_open()) else { return Ok(reply) };
+        let Some(_held) = origin.permit.as_ref().and_then(Place::hold_open) else {
+            return Ok(reply);
+        };
         let left = end.saturating_duration_since(Instant::now());
         Ok(waiter.settled(left).await.unwrap_or(reply))
     }

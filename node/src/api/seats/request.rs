@@ -263,7 +263,12 @@ mod tests {
 
     fn origin() -> Origin {
         let subject = Subject::parse("app:line-7").expect("a subject");
-        Origin { caller: Caller { subject, role: Role::Application }, address: None, permit: None }
+        Origin {
+            caller: Caller { subject, role: Role::Application },
+            address: None,
+            permit: None,
+            connection: Default::default(),
+        }
     }
 
     fn request() -> v1::AcquireRequest {

@@ -1,6 +1,7 @@
 //! Connection limits: in total, per client address, for anonymous callers and for removed nodes.
 //!
 //! At a limit, the client listener makes room by evicting the connection that is idle longest.
+//! Connections that wait for a seat have lower limits, so that they cannot exclude a holder.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -8,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use pki::Summary;
 use rest::idle::{Activity, CLOSING_MAX, busiest_caller, longest_idle};
+use rest::quota::Quota;
 
 use crate::base::telemetry::{Listener, Metrics};
 use crate::net::identity::subject_of;
@@ -32,6 +34,8 @@ struct Shared {
     metrics: Arc<Metrics>,
     total_max: u32,
     per_address_max: u32,
+    waiting: Arc<Quota>,
+    waiting_by_address: Arc<Quota>,
     taken: Mutex<Taken>,
 }
 
@@ -58,6 +62,12 @@ fn quarter(connections: u32) -> u32 {
     (connections / 4).max(1)
 }
 
+/// Returns how many of a node's `connections` may wait for a seat. A waiting program has up to two
+/// connections, and three nodes share a balancer with the same limit. That leaves it a quarter.
+pub(crate) fn waiting_max(connections: u32) -> usize {
+    connections as usize / 8
+}
+
 /// A guard that counts one connection against the limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Slot {
@@ -82,8 +92,15 @@ impl Slots {
         per_address_max: u32,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let shared =
-            Shared { listener, metrics, total_max, per_address_max, taken: Mutex::default() };
+        let shared = Shared {
+            listener,
+            metrics,
+            total_max,
+            per_address_max,
+            waiting: Quota::new(waiting_max(total_max)),
+            waiting_by_address: Quota::new(per_address_max as usize * 3 / 4),
+            taken: Mutex::default(),
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -153,6 +170,8 @@ impl Slot {
         held.all.push(self.activity.clone());
         drop(taken);
         self.address = Some(address_key);
+        self.activity.limit_waits(&self.shared.waiting, String::new());
+        self.activity.limit_waits(&self.shared.waiting_by_address, address_key.to_string());
         true
     }
 
@@ -382,6 +401,41 @@ mod tests {
         let slots = slots(200, 1_024);
         let held: Vec<_> = std::iter::from_fn(|| connect(&slots, 1)).take(1_000).collect();
         assert_eq!(held.len(), 250);
+    }
+
+    /// Connects from each of `hosts` and waits, until a wait is refused.
+    fn fill_with_waiters(slots: &Slots, hosts: impl Iterator<Item = u8>) -> Vec<impl Sized> {
+        let wait = |host| {
+            let slot = connect(slots, host).expect("a free slot");
+            Some((slot.activity().begin_wait()?, slot.activity().begin_call(), slot))
+        };
+        hosts.map_while(wait).collect()
+    }
+
+    #[test]
+    fn waiters_leave_room_at_their_address_and_at_the_node() {
+        let slots = slots(20_000, 1_024);
+        let holder = [connect(&slots, 1).expect("a free slot")];
+        let of_one_address = fill_with_waiters(&slots, std::iter::repeat(1));
+        assert_eq!(of_one_address.len(), 768);
+        let of_others = fill_with_waiters(&slots, (2..=255).cycle());
+        assert_eq!(of_one_address.len() + of_others.len(), 2_500);
+        assert!(connect(&slots, 1).is_some());
+        assert!(evicted(&holder).is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_connection_counts_once_and_also_between_its_polls() {
+        let slots = slots(8, 8);
+        let held: Vec<_> = [1, 2, 3].map(|host| connect(&slots, host).unwrap()).into();
+        let wait = |index: usize| held[index].activity().begin_wait();
+        drop([wait(0).expect("the only place"), wait(0).expect("the same place")]);
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        assert!(wait(1).is_none());
+        assert_eq!(evicted(&held), [1]);
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        assert!(wait(1).is_none(), "it is closing");
+        assert!(wait(2).is_some());
     }
 
     #[test]

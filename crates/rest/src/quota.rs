@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+/// A count for each name, with one limit for all names.
 #[derive(Debug)]
-pub(super) struct Quota {
+pub struct Quota {
     /// Invariant: holds only names with a count above zero.
     used: Mutex<BTreeMap<Arc<str>, usize>>,
     limit: usize,
@@ -12,18 +13,19 @@ pub(super) struct Quota {
 
 /// A guard that holds one unit of a [`Quota`] until it is dropped.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub struct Claim {
     name: Arc<str>,
     quota: Arc<Quota>,
 }
 
 impl Quota {
-    pub(super) fn new(limit: usize) -> Arc<Self> {
+    /// Allows each name `limit` units, and at least one.
+    pub fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { used: Mutex::default(), limit: limit.max(1) })
     }
 
     /// Takes one unit for `name`. Returns `None` if `name` has reached the limit.
-    pub(super) fn claim(self: &Arc<Self>, name: &str) -> Option<Claim> {
+    pub fn claim(self: &Arc<Self>, name: &str) -> Option<Claim> {
         let name = Arc::<str>::from(name);
         let mut used = self.used();
         let count = used.entry(name.clone()).or_default();
