@@ -141,7 +141,8 @@ def test_an_extra_column_is_ignored_and_named(shop, tmp_path):
     file = tmp_path / "sales.csv"
     file.write_text(f"key,customer,item,Remarks,seats,paid_through\n{KEY},a,CAD,Call,7,{day(9)}\n")
     assert upload(shop, file.read_text(), dry_run=True)["ignored_columns"] == ["remarks"]
-    assert "Ignored columns: remarks." in shop.run("import-sales", file).stdout
+    command = [*(it for it in shop.command if it != "--json"), "import-sales", file]
+    assert b"Ignored columns: remarks." in subprocess.check_output(command, env=shop.env)
     assert b",7," in export(shop) and b"Call" not in export(shop)
 
 
