@@ -299,6 +299,32 @@ tests:
         alertname: TrineEpochsDiffer
         exp_alerts: []
 
+  - name: a disk that stays stalled and a lost data directory are critical, and a short freeze is not
+    interval: 5s
+    input_series:
+      - {series: 'trine_disk_stalled{cluster="p",instance="a"}', values: "0x11 1x23 0x24"}
+      - {series: 'trine_disk_stalled{cluster="p",instance="b"}', values: "0x22 1 1 0x35"}
+      - {series: 'trine_data_lost{cluster="p",instance="a"}', values: "0x60"}
+      - {series: 'trine_data_lost{cluster="p",instance="b"}', values: "0x11 1x48"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TrineDiskStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: p, instance: a}
+            exp_annotations:
+              summary: "a: the data disk does not complete writes"
+              runbook: docs/operate/alerts.md#trinediskstalled
+      - eval_time: 4m
+        alertname: TrineDiskStalled
+        exp_alerts: []
+      - eval_time: 2m
+        alertname: TrineDataLost
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: p, instance: b}
+            exp_annotations:
+              summary: "b: the data directory was deleted, moved or replaced"
+              runbook: docs/operate/alerts.md#trinedatalost
+
   - name: an expired add-on is quiet, and a license that ends within 28 days is a warning
     interval: 5s
     input_series:

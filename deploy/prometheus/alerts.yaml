@@ -142,6 +142,21 @@ groups:
           summary: "{{ $labels.instance }}: p99 log sync latency is over 100 ms"
           runbook: docs/operate/alerts.md#trinesyncslow
 
+      - alert: TrineDiskStalled
+        expr: trine_disk_stalled == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the data disk does not complete writes"
+          runbook: docs/operate/alerts.md#trinediskstalled
+
+      - alert: TrineDataLost
+        expr: trine_data_lost == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the data directory was deleted, moved or replaced"
+          runbook: docs/operate/alerts.md#trinedatalost
+
       - alert: TrineDiskFilling
         expr: trine_disk_free_bytes < 2147483648
         for: 5m

@@ -30,7 +30,6 @@ mod session_auth;
 mod sources;
 mod validity;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use auth::Gate;
@@ -69,6 +68,7 @@ use crate::licensing::reporter::Reporter;
 use crate::net::identity::{Caller, NoCaller};
 use crate::peer::handshake::PeerHandshakes;
 use crate::raft::service::Service;
+use crate::store::monitor::Monitor;
 
 /// The node's services and settings that the API handlers use.
 pub(crate) struct Sources {
@@ -83,8 +83,8 @@ pub(crate) struct Sources {
     pub(crate) engine: &'static str,
     /// This node's certificates and trusted CAs.
     pub(crate) certificates: Certificates,
-    /// The data directory, if it is on a disk.
-    pub(crate) data: Option<PathBuf>,
+    /// The monitor of the data directory, if that is on a disk.
+    pub(crate) data: Option<Arc<Monitor>>,
     /// The networks that may send a PROXY header with a client's address.
     pub(crate) proxies: Vec<String>,
     pub(crate) sync: common::sync::SyncSettings,

@@ -14,6 +14,7 @@ pub(crate) mod history_reader;
 mod journal;
 pub mod keys;
 pub mod log;
+pub(crate) mod monitor;
 pub mod peer_watermarks;
 pub mod recovery;
 mod redb;

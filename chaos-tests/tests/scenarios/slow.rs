@@ -134,6 +134,66 @@ fn the_no_quorum_error_names_the_disks_that_hang() {
     run_single_server_scenario(699, async |sim| hang(sim, "the server's disk").await);
 }
 
+/// Returns the leader when the disk of `node` has been stalled for seven seconds.
+async fn stall_disk(sim: &Simulation, node: u64) -> u64 {
+    sim.set_sync_time(node, TTL + TTL / 2);
+    sleep(Duration::from_secs(7)).await;
+    assert!(!sim.is_ready(node).await);
+    sim.operator().operator().status().await.expect("a leader").leader
+}
+
+async fn recover_disk(sim: &Simulation, node: u64) {
+    sim.set_sync_time(node, Duration::ZERO);
+    sim.until("the node is ready", async || sim.is_ready(node).await.then_some(())).await;
+    sim.until_same().await;
+}
+
+#[test]
+fn a_node_with_a_stalled_disk_is_not_ready_does_not_lead_and_recovers() {
+    for (seed, leads) in [(706, true), (707, false)] {
+        run_coarse_scenario(seed, async move |sim| {
+            sim.serve_license(10).await;
+            let holders = holders(&sim).await;
+            let leader = sim.leader().await;
+            let stalled = if leads { leader } else { others(leader)[0] };
+            assert_eq!(stall_disk(&sim, stalled).await != leader, leads);
+            let end = sim.now() + TTL;
+            while sim.now() < end {
+                let client = sim.default_application("starts", true);
+                client.acquire(PRODUCT).ttl(TTL).send().await?.release().await?;
+                sleep(Duration::from_secs(1)).await;
+            }
+            recover_disk(&sim, stalled).await;
+            assert_eq!(seats_lost(&holders), 0);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn an_idle_leader_with_a_stalled_disk_hands_over() {
+    run_coarse_scenario(708, async |sim| {
+        sim.serve_license(1).await;
+        let leader = sim.leader().await;
+        assert_ne!(stall_disk(&sim, leader).await, leader);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_alone_is_slow_keeps_leading() {
+    run_coarse_scenario(709, async |sim| {
+        sim.serve_license(10).await;
+        let (leader, operator) = (sim.leader().await, sim.operator().operator());
+        let term = operator.status().await?.term;
+        sim.set_sync_time(leader, SYNC_TIMES[1]);
+        sleep(TTL).await;
+        assert!(sim.is_ready(leader).await);
+        assert_eq!(operator.status().await?.term, term);
+        Ok(())
+    });
+}
+
 /// Acquires and releases ten seats with each client, and returns the slowest acquire.
 async fn slowest_acquire(sim: &Simulation, clients: &[Client]) -> Duration {
     let mut slowest = Duration::ZERO;

@@ -18,7 +18,6 @@ mod trust;
 mod upgrade;
 mod v2;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use ledger::Ledger;
@@ -51,6 +50,7 @@ use crate::net::identity::{subject_of, token_digest};
 use crate::peer::handshake::PeerHandshakes;
 use crate::raft::leader_transfer;
 use crate::raft::service::Service;
+use crate::store::monitor::Monitor;
 
 /// The handler of the operator services. Most calls succeed only on the leader.
 pub(super) struct Cluster {
@@ -58,7 +58,7 @@ pub(super) struct Cluster {
     pub(super) bootstrapper: Arc<Bootstrapper>,
     pub(super) engine: &'static str,
     pub(super) certificates: Certificates,
-    pub(super) data: Option<PathBuf>,
+    pub(super) data: Option<Arc<Monitor>>,
     pub(super) proxies: Vec<String>,
     pub(super) sync: common::sync::SyncSettings,
     pub(super) handshakes: PeerHandshakes,
@@ -232,7 +232,7 @@ impl cluster_server::Cluster for Cluster {
         if request.get_ref().checkup {
             let Self { bootstrapper, errors, data, .. } = self;
             let mut checkup =
-                diagnostics::collect(bootstrapper, &errors.metrics, data.as_deref()).await;
+                diagnostics::collect(bootstrapper, &errors.metrics, data.as_ref()).await;
             checkup.certificates_refused = self.certificates.refused.reason().unwrap_or_default();
             checkup.trusted_proxies = self.proxies.clone();
             status.checkup = Some(checkup);

@@ -10,7 +10,6 @@
 //! The endpoints are read-only and reveal no secret. No response names an account.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use futures_util::future::OptionFuture;
 use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use ledger::Ledger;
@@ -30,11 +30,11 @@ use super::listing::{Listing, Scope};
 use super::validity;
 use crate::base::config::Limits;
 use crate::base::telemetry::{Counts, LicenseSample, Metrics, PoolSample, Scrape};
-use crate::cluster::diagnostics;
 use crate::net::http::Bounds;
 use crate::peer::handshake::PeerHandshakes;
 use crate::raft::service::Service;
 use crate::raft::status::{NodeStatus, RaftRole};
+use crate::store::monitor::Monitor;
 
 /// The content type of `/metrics`.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -54,8 +54,8 @@ struct Health {
     service: Service,
     metrics: Arc<Metrics>,
     handshakes: PeerHandshakes,
-    /// The data directory, for the metrics of free disk space.
-    data: Option<PathBuf>,
+    /// The data directory's monitor. A simulated node has none.
+    data: Option<Arc<Monitor>>,
 }
 
 /// The body of `/leader`; balancers read it.
@@ -86,7 +86,7 @@ pub(crate) fn routes(
     service: Service,
     metrics: Arc<Metrics>,
     handshakes: PeerHandshakes,
-    data: Option<PathBuf>,
+    data: Option<Arc<Monitor>>,
 ) -> Router {
     Router::new()
         .route("/livez", get(livez))
@@ -120,8 +120,8 @@ async fn leader(State(health): State<Health>) -> Json<Leader> {
 
 async fn metrics_page(State(health): State<Health>) -> Response {
     let status = health.service.node_status();
-    let disk = health.data.as_deref().and_then(diagnostics::disk);
-    let disk = disk.map(|disk| (disk.bytes_free, disk.bytes_total));
+    let data = OptionFuture::from(health.data.as_ref().map(Monitor::inspect)).await;
+    let data = data.unwrap_or_default();
     let epochs_differing = health.handshakes.of_later_epochs().len() as u64;
     let (pools, _) = Listing::all().within(Scope::NoAccount).finish(&health.service, pool).await;
     let mut reader = validity::Reader::default();
@@ -130,8 +130,14 @@ async fn metrics_page(State(health): State<Health>) -> Response {
     let reading = health.service.peek(|ledger| scrape(ledger, &status));
     // An inbound link is the peer's outbound one, so one series for each direction is enough.
     let links = health.service.links().into_iter().map(|(peer, it)| (peer, it.outbound)).collect();
-    let reading = Scrape { client_ports: health.service.client_ports(), ..reading };
-    health.metrics.set(&Scrape { epochs_differing, disk, pools, licenses, links, ..reading });
+    let reading = Scrape {
+        client_ports: health.service.client_ports(),
+        disk: data.space,
+        disk_stalled: health.service.speeds().is_disk_stalled(),
+        data_lost: data.lost.is_some(),
+        ..reading
+    };
+    health.metrics.set(&Scrape { epochs_differing, pools, licenses, links, ..reading });
     ([(CONTENT_TYPE, OPEN_METRICS)], health.metrics.text()).into_response()
 }
 

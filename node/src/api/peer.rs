@@ -56,6 +56,7 @@ use crate::raft::timing::HEARTBEAT;
 use crate::raft::{Raft, Snapshot, TypeConfig, Vote, connectivity, spawn};
 use crate::store::log::Log;
 use crate::store::state_machine::SnapshotBytes;
+use crate::store::watermark::Promise;
 
 /// How long an incoming message waits for this node's startup fencing to finish.
 const FENCING_WAIT_MAX: Duration = Duration::from_millis(300);
@@ -130,8 +131,17 @@ impl PeerHandler {
         };
         let (service, handshakes) = (self.service.clone(), self.handshakes.clone());
         let level_guard = self.level_guard.clone();
+        let opened_at = None;
         Ok((
-            VerifiedPeer { node, incarnation, certificate, service, handshakes, level_guard },
+            VerifiedPeer {
+                node,
+                incarnation,
+                certificate,
+                opened_at,
+                service,
+                handshakes,
+                level_guard,
+            },
             message,
         ))
     }
@@ -195,6 +205,8 @@ struct VerifiedPeer {
     /// The id that distinguishes this process from earlier processes of the same node.
     incarnation: Incarnation,
     certificate: Option<Fingerprint>,
+    /// For a stream of entries, the peer's watermark as recorded when the stream opened.
+    opened_at: Option<Promise>,
     service: Service,
     handshakes: PeerHandshakes,
     level_guard: LevelGuard,
@@ -221,7 +233,12 @@ impl VerifiedPeer {
             return Err(Status::unauthenticated("a newer process runs as this node"));
         }
         self.require_unrevoked()?;
-        handshakes.compare_message(*node, packed)?;
+        // On a slow link, heartbeats overtake the entries of a stream by any length of time. The
+        // heartbeats are still compared with the latest watermark.
+        match self.opened_at {
+            Some(opened_at) => handshakes.compare_streamed(*node, packed, opened_at)?,
+            None => handshakes.compare_message(*node, packed)?,
+        }
         self.level_guard.admit(packed.level)?;
         let message = unpack(packed)?;
         let vote = vote(&message);
@@ -328,7 +345,12 @@ impl Peer for PeerHandler {
     ) -> Result<Response<Self::StreamAppendStream>, Status> {
         // A message that does not decode, or that has another node's vote, ends the stream as a
         // broken connection would.
-        let (caller, messages) = self.verify_peer(request).await?;
+        let (mut caller, messages) = self.verify_peer(request).await?;
+        // Each attempt of the leader would leave more entries in memory.
+        if self.service.speeds().is_disk_stalled() {
+            return Err(Status::unavailable("this node's disk does not complete writes"));
+        }
+        caller.opened_at = Some(self.handshakes.remembered(caller.node));
         // Answers come in the order of the messages, one for each.
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let requests = messages

@@ -24,9 +24,11 @@ pub(crate) async fn run(service: &Service, closer: &Closer) -> Infallible {
     loop {
         sleep(CHECK_INTERVAL).await;
         unready = if service.node_status().unready.is_some() { unready + 1 } else { 0 };
-        // A node that is starved of CPU sheds its clients sooner, at the second check. By then the
-        // balancers know that it is not ready.
-        let is_avoided = unready == 2 && service.speeds().is_to_be_avoided();
+        // A node that is starved of CPU, or whose disk alone has stalled, sheds its clients sooner,
+        // at the second check. By then the balancers know that it is not ready.
+        let speeds = service.speeds();
+        let is_stalled = speeds.is_disk_stalled() && !speeds.are_disks_stuck();
+        let is_avoided = unready == 2 && (is_stalled || speeds.is_to_be_avoided());
         if unready == UNREADY_CHECKS || is_avoided {
             if log_throttle.allows() {
                 tracing::info!("this node cannot serve; its clients are sent elsewhere");

@@ -58,6 +58,8 @@
 //! | `trine_clock_alarms_total` | counter | kind | node | clock faults; see [`ClockAlarm`] |
 //! | `trine_certificate_expiry_timestamp_seconds` | gauge | which | node | when this node's `client` or `peer` certificate, or the `ca`'s, expires (s since 1970) |
 //! | `trine_credential_expiry_timestamp_seconds` | gauge | subject, kind | node | when a caller's `certificate` or `token` expires, from 14 days before; at most 100 series |
+//! | `trine_disk_stalled` | gauge | | node | 1 while the disk completes no write |
+//! | `trine_data_lost` | gauge | | node | 1 if a data file was deleted, moved or replaced |
 //! | `trine_disk_free_bytes` | gauge | | node | free space on the disk of the data directory |
 //! | `trine_disk_size_bytes` | gauge | | node | size of that disk |
 //! | `trine_ledgers_differing` | gauge | | node | nodes with another ledger at the same entry |
@@ -197,6 +199,8 @@ pub struct Metrics {
     epochs_differing: Gauge,
     disk_free: Gauge,
     disk_size: Gauge,
+    disk_stalled: Gauge,
+    data_lost: Gauge,
     batch: Histogram,
     sync: Histogram,
     recent_syncs: Recent,
@@ -308,6 +312,8 @@ impl Metrics {
             ),
             disk_free: bytes(r, "disk_free", "Free space on the data directory's disk"),
             disk_size: bytes(r, "disk_size", "Size of the data directory's disk"),
+            disk_stalled: register(r, "disk_stalled", "1 while the disk completes no write"),
+            data_lost: register(r, "data_lost", "1 if a data file was deleted, moved or replaced"),
             batch: register_with(
                 r,
                 "batch_commands",

@@ -1,19 +1,20 @@
 //! One node's data for `trine cluster doctor`: its clock, its disk and the peers that it reaches.
 
-use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use wire::v1;
 
 use crate::base::telemetry::{Metrics, Quantiles};
 use crate::cluster::bootstrap::Bootstrapper;
+use crate::store::monitor::{Inspection, Monitor};
 
-/// Collects this node's diagnostics. `data` is its data directory; a simulated node has none.
+/// Collects this node's diagnostics. `data` watches its data directory; a simulated node has none.
 pub(crate) async fn collect(
     bootstrapper: &Bootstrapper,
     metrics: &Metrics,
-    data: Option<&Path>,
+    data: Option<&Arc<Monitor>>,
 ) -> v1::Checkup {
     let members = bootstrapper.roster.all().into_iter().map(|(node, endpoints)| async move {
         let reached = match node == bootstrapper.node {
@@ -34,10 +35,17 @@ pub(crate) async fn collect(
     let syncs = (current_sync > Duration::from_secs(1))
         .then_some(Quantiles { count: 1, median: current_sync, p99: current_sync })
         .or_else(|| metrics.recent_syncs());
+    let inspection = OptionFuture::from(data.map(Monitor::inspect)).await;
+    let Inspection { space, lost } = inspection.unwrap_or_default();
     v1::Checkup {
         wall_ms: bootstrapper.clock.wall().0,
         wall_floor_ms: cluster_date.map(|cluster_date| cluster_date.0),
-        disk: data.and_then(disk),
+        disk: data.zip(space).map(|(data, (bytes_total, bytes_free))| v1::checkup::Disk {
+            path: data.path().display().to_string(),
+            bytes_total,
+            bytes_free,
+        }),
+        lost_file: lost.map(|file| file.display().to_string()).unwrap_or_default(),
         syncs: syncs.map(|syncs| v1::checkup::Syncs {
             count: syncs.count as u64,
             median_us: micros(syncs.median),
@@ -48,24 +56,6 @@ pub(crate) async fn collect(
     }
 }
 
-/// Returns the total and free space of the file system of `data`, or `None` on an error.
-pub(crate) fn disk(data: &Path) -> Option<v1::checkup::Disk> {
-    let (bytes_total, bytes_free) = trine_os::fs::space(data).ok()?;
-    Some(v1::checkup::Disk { path: data.display().to_string(), bytes_total, bytes_free })
-}
-
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn disk_space_is_reported_only_for_an_existing_directory() {
-        let space = disk(Path::new("/")).expect("a file system");
-        assert!(space.bytes_free <= space.bytes_total && space.bytes_total > 0, "{space:?}");
-        assert_eq!(disk(Path::new("/no/such/directory")), None);
-    }
 }

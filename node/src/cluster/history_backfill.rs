@@ -4,8 +4,10 @@
 //! any peer can supply it. The peers are asked in turn, so that a slow, broken or hostile one
 //! cannot block the others. After a restart, the backfill resumes where it stopped.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tonic::Status;
 use wire::peer::HistoryRequest;
 
@@ -19,6 +21,8 @@ pub(crate) const PAGES_BYTES_MAX: usize = 1 << 20;
 /// The size limit for decoding a reply. Its margin over `PAGES_BYTES_MAX` far exceeds any page.
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Requests are sized to take at most this long, because heartbeats share a slow link with them.
+const REQUEST_TARGET: Duration = Duration::from_millis(250);
 /// The first delay after a round without progress. It doubles with each further such round.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The longest delay between two rounds.
@@ -50,11 +54,12 @@ async fn fetch<A: Answer>(
     nodes: impl Fn() -> Vec<u64>,
     ask: impl Fn(u64, HistoryRequest) -> A,
 ) {
-    let mut failures = 0_u32;
+    let (mut failures, mut request_pages) = (0_u32, BTreeMap::new());
     while history.missing().is_some() {
         let mut made_progress = false;
         for peer in nodes() {
-            match fetch_from_peer(history, |request| ask(peer, request)).await {
+            let size = request_pages.entry(peer).or_insert(1);
+            match fetch_from_peer(history, size, |request| ask(peer, request)).await {
                 Ok(taken) => made_progress |= taken,
                 Err(FetchError::Unfit(unfit)) => {
                     tracing::warn!(peer, %unfit, "rejected history from this node");
@@ -86,24 +91,31 @@ enum FetchError {
     Unfit(#[from] Unfit),
 }
 
-/// Asks one peer for the newest missing pages, as many as fit into one reply. Returns whether the
-/// missing range has changed.
+/// Asks one peer for the newest `size` missing pages, and adapts `size` to the link and to the size
+/// of the pages. Returns whether the missing range has changed.
 async fn fetch_from_peer<A: Answer>(
     history: &History,
+    size: &mut u64,
     ask: impl Fn(HistoryRequest) -> A,
 ) -> Result<bool, FetchError> {
     let Some(missing) = history.missing() else { return Ok(false) };
-    let mut count = PAGES_MAX.min(missing.until - missing.from);
     loop {
+        let (count, began) = ((*size).min(missing.until - missing.from), Instant::now());
+        *size = count.div_ceil(2);
         let (from_page, until_page) = (missing.until - count, missing.until);
         let pages = ask(HistoryRequest { from_page, until_page }).await.map_err(Box::new)?;
         if pages.len() as u64 >= count {
+            let (took, bytes) = (began.elapsed(), pages.iter().map(Vec::len).sum::<usize>());
+            if took < REQUEST_TARGET / 2 && bytes < PAGES_BYTES_MAX / 2 {
+                *size = PAGES_MAX.min(2 * count);
+            } else if took < REQUEST_TARGET {
+                *size = count;
+            }
             history.fill(&pages).await?;
             return Ok(history.missing().as_ref() != Some(&missing));
         }
         // The oldest pages filled the reply, but the newest are needed first. Ask for fewer.
-        count /= 2;
-        if count == 0 {
+        if count == 1 {
             return Err(FetchError::Empty);
         }
     }
@@ -120,7 +132,6 @@ async fn ask(client: Option<Client>, request: HistoryRequest) -> Result<Vec<Vec<
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
-    use std::collections::BTreeMap;
 
     use ledger::Ledger;
     use ledger::usage::{Reach, hash};
@@ -144,6 +155,8 @@ mod tests {
     enum Behavior {
         /// With the requested pages, up to this many.
         Correct(usize),
+        /// With the requested pages, after this time for each.
+        Slow(Duration),
         /// With no pages.
         Empty,
         /// With the requested number of empty pages.
@@ -181,6 +194,12 @@ mod tests {
             let asked = self.pages[range].iter().cloned();
             Ok(match self.behaviors[node as usize] {
                 Behavior::Correct(pages_max) => asked.take(pages_max).collect(),
+                Behavior::Slow(per_page) => {
+                    let time = per_page * asked.len() as u32;
+                    assert!(time <= 2 * REQUEST_TARGET, "the link is blocked for {time:?}");
+                    tokio::time::sleep(time).await;
+                    asked.collect()
+                }
                 Behavior::Empty => Vec::new(),
                 Behavior::Blank => asked.map(|_| Vec::new()).collect(),
                 Behavior::Altered => asked
@@ -212,6 +231,17 @@ mod tests {
         }
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn the_backfill_completes_over_a_slow_link_without_blocking_it() {
+        let pages = chain(3_000);
+        for millis in [1, 30, 400] {
+            let history = history_without(&pages).await;
+            let slow = Behavior::Slow(Duration::from_millis(millis));
+            Nodes::new(&pages, &[slow]).fill(&history).await;
+            assert_eq!(history.read(0..3_000, usize::MAX).await.expect("all pages"), pages);
+        }
+    }
+
     /// Peers with useless replies are asked only a few times a minute, and no page is stored.
     #[tokio::test(start_paused = true)]
     async fn the_backfill_backs_off_from_peers_with_unusable_replies() {
@@ -232,6 +262,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_correct_peer_among_faulty_ones_completes_the_backfill() {
         let pages = chain(3_000);
+        let alone = Nodes::new(&pages, &[Behavior::Correct(1_024)]);
+        alone.fill(&history_without(&pages).await).await;
         for behavior in
             [Behavior::Empty, Behavior::Blank, Behavior::Altered, Behavior::TooMany, Behavior::Late]
         {
@@ -240,7 +272,11 @@ mod tests {
             nodes.fill(&history).await;
             assert_eq!(history.missing(), None);
             assert_eq!(history.read(0..3_000, usize::MAX).await.expect("all pages"), pages);
-            assert!(nodes.asked(1) <= 3, "the correct peer got {} requests", nodes.asked(1));
+            assert!(
+                nodes.asked(1) <= alone.asked(0),
+                "the correct peer got {} requests",
+                nodes.asked(1)
+            );
         }
     }
 }

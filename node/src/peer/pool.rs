@@ -86,7 +86,7 @@ const CONNECT_MAX: Duration = Duration::from_millis(500);
 /// The timeout of a link probe. A healthy peer answers much sooner.
 const PROBE_MAX: Duration = Duration::from_secs(1);
 
-/// The interval and the timeout of HTTP/2 keepalive pings.
+/// The interval and the usual timeout of HTTP/2 keepalive pings.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// The gRPC clients for the other nodes, by node id. Clones share them.
@@ -192,7 +192,7 @@ impl Peers {
         // Raft has its own retry timing, so its connection does not use `BackoffDialer`.
         let raft = self.visit(id, &address);
         let backoff_dialer = Arc::new(BackoffDialer::new(self.inner.dial.clone()));
-        let channel = channel(id, address.clone(), backoff_dialer);
+        let channel = channel(id, address.clone(), backoff_dialer, KEEP_ALIVE);
         let witness = WitnessClient::new(channel.clone());
         let reporter = ReporterClient::new(channel.clone());
         let forwarder = Forwarder::new(channel.clone(), self.inner.introduction.clone());
@@ -241,6 +241,14 @@ impl Peers {
         Some((self.visit(id, &address), address))
     }
 
+    /// Returns a client with a new connection for a transfer over a slow link. Its keepalive pings
+    /// wait behind the transfer's data, so they may take `timeout`.
+    pub(crate) fn for_slow_transfer(&self, id: u64, timeout: Duration) -> Option<Client> {
+        let address = self.clients().get(&id)?.address.clone();
+        let channel = channel(id, address, self.inner.dial.clone(), timeout);
+        Some(client(channel, self.inner.introduction.clone()))
+    }
+
     /// Returns the client for general calls, which does not use Raft's connection.
     pub(crate) fn calls(&self, id: u64) -> Option<Client> {
         self.clients().get(&id).map(|clients| clients.calls.clone())
@@ -264,7 +272,7 @@ impl Peers {
     /// Returns a client with its own connection. The node need not be a known peer.
     pub(crate) fn visit(&self, id: u64, address: &str) -> Client {
         let (dial, introduction) = (self.inner.dial.clone(), self.inner.introduction.clone());
-        client(channel(id, address.to_owned(), dial), introduction)
+        client(channel(id, address.to_owned(), dial, KEEP_ALIVE), introduction)
     }
 
     /// Records the removal notice in `status`, if it has one.
@@ -297,7 +305,7 @@ pub(crate) fn removed_status(by: Origin, why: impl Into<String>) -> Status {
     status
 }
 
-fn channel(id: u64, address: String, dial: Arc<dyn Dial>) -> Channel {
+fn channel(id: u64, address: String, dial: Arc<dyn Dial>, ping_timeout: Duration) -> Channel {
     let connector = tower::service_fn(move |_| {
         let dialing = dial.dial(id, &address);
         async move { dialing.await.map(TokioIo::new) }
@@ -306,7 +314,7 @@ fn channel(id: u64, address: String, dial: Arc<dyn Dial>) -> Channel {
     Endpoint::from_static("http://peer")
         .connect_timeout(CONNECT_MAX)
         .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE)
+        .keep_alive_timeout(ping_timeout)
         .keep_alive_while_idle(true)
         // h2 expires its records of reset streams by the system clock, not by the injected one.
         // So keep no records. A late reply on a canceled stream is then answered with a reset.

@@ -4,6 +4,7 @@
 //! open. A reply is accepted only if the peer's watermark is at least what this node remembered
 //! before it sent the request (S21).
 
+mod extra_time;
 mod outages;
 
 use std::collections::VecDeque;
@@ -28,6 +29,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use wire::peer::Packed;
 
+use self::extra_time::ExtraTime;
 use self::outages::Outages;
 use super::message::{
     Append, AppendAnswer, SnapshotAnswer, SnapshotHeader, StreamAnswer, Transfer, TransferAnswer,
@@ -38,17 +40,17 @@ use super::timing::HEARTBEAT;
 use super::{Endpoints, LogId, Snapshot, TypeConfig, Vote, connectivity};
 use crate::base::config::Snapshots;
 use crate::peer::handshake::PeerHandshakes;
-use crate::peer::pool::{Client, Peers, never_sent};
+use crate::peer::pool::{Client, Peers, is_answer, never_sent};
 use crate::store::log::Log;
 use crate::store::state_machine::{SnapshotBytes, View};
 use crate::store::watermark::Promise;
 
 type RpcError = RPCError<TypeConfig>;
 
-/// The size of one snapshot chunk.
-const CHUNK_BYTES: usize = 256 << 10;
+/// The size of one snapshot chunk. The receiver expects one every ten seconds, on a slow link too.
+const CHUNK_BYTES: usize = 32 << 10;
 
-/// The timeout for the reply to an append. It is extended for a follower that reports slow syncs.
+/// The timeout for the reply to an append. It is extended for slow syncs and slow links.
 ///
 /// A follower replies after its sync, which on a busy disk exceeds the heartbeat timeout. After a
 /// timeout, the entries must be sent again on a new stream.
@@ -99,6 +101,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             lag_max: self.lag_max,
             outages: self.outages.clone(),
             speeds: self.speeds.clone(),
+            extra_time: ExtraTime::default(),
             snapshot_in_transfer: None,
             is_for_heartbeats: false,
         }
@@ -123,6 +126,7 @@ pub(crate) struct Network {
     lag_max: u64,
     outages: Outages,
     speeds: Speeds,
+    extra_time: ExtraTime,
     /// The snapshot being sent. Holding it between attempts keeps it in memory, so that Raft does
     /// not read it from disk for each one.
     snapshot_in_transfer: Option<SnapshotBytes>,
@@ -137,6 +141,27 @@ impl Network {
         self.client.clone().ok_or_else(|| {
             Status::failed_precondition(format!("{} is this node itself", self.target))
         })
+    }
+
+    /// Returns the client for entries or a snapshot. A slow transfer gets a connection of its own,
+    /// because heartbeats and keepalive pings would wait behind its data.
+    fn transfer_client(&self) -> Result<Client, Status> {
+        let (usual, extra) = (self.client()?, self.extra_time.get());
+        let own = (!extra.is_zero()).then(|| self.peers.for_slow_transfer(self.id, extra));
+        Ok(own.flatten().unwrap_or(usual))
+    }
+
+    /// Like [`Self::failed`], for a transfer with `outstanding` bytes unanswered.
+    fn transfer_failed(&self, status: &Status, outstanding: usize) -> RpcError {
+        if never_sent(status) {
+            // A firewall may refuse new connections, and let the open one work.
+            if self.speeds.has_just_answered(self.id) {
+                self.extra_time.reset();
+            }
+        } else if status.code() == Code::DeadlineExceeded || !is_answer(status) {
+            self.extra_time.broke_off(outstanding);
+        }
+        self.failed(status)
     }
 
     fn failed(&self, status: &Status) -> RpcError {
@@ -284,27 +309,29 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 .map(move |request| {
                     // This node may be fenced while the stream is open.
                     handshakes.require_may_send(id)?;
-                    sent.all().push_back((Instant::now(), handshakes.remembered(id)));
-                    pack_append(level, &handshakes, request)
+                    let remembered = handshakes.remembered(id);
+                    pack_append(level, &handshakes, request).inspect(|message| {
+                        let bytes = message.body.len();
+                        sent.all().push_back(Sent { at: Instant::now(), remembered, bytes });
+                    })
                 })
                 // A request that is not sent ends the stream; Raft then starts another.
                 .take_while(|message| std::future::ready(message.is_ok()))
                 .filter_map(|message| std::future::ready(message.ok()));
 
-            let opening = async { self.client()?.stream_append(outbound).await };
-            let inbound = match tokio::time::timeout(APPEND_ANSWER_MAX, opening).await {
-                Ok(Ok(answer)) => answer.into_inner(),
-                Ok(Err(status)) => return Err(self.failed(&status)),
-                Err(_) => {
-                    return Err(self.failed(&Status::deadline_exceeded("stream did not open")));
-                }
-            };
-            let network = &*self;
+            let (network, began) = (&*self, Instant::now());
+            let answer_max = move || APPEND_ANSWER_MAX + network.extra_time.get();
+            let opening = async { network.transfer_client()?.stream_append(outbound).await };
+            let inbound = tokio::time::timeout(answer_max(), opening)
+                .await
+                .unwrap_or_else(|_| Err(Status::deadline_exceeded("stream did not open")))
+                .map_err(|status| network.transfer_failed(&status, unanswered.bytes()))?
+                .into_inner();
             let answers = stream::unfold(Some(inbound), move |inbound| {
                 let (unanswered, lags) = (unanswered.clone(), lags.clone());
                 async move {
                     let mut inbound = inbound?;
-                    let within = || APPEND_ANSWER_MAX + network.speeds.delay_of(network.id);
+                    let within = || answer_max() + network.speeds.delay_of(network.id);
                     let answer = next_answer(&mut inbound, &unanswered, within).await;
                     let Some(answer) = answer else {
                         // After a failure, Raft can purge its log and choose again what to send.
@@ -317,7 +344,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
                             lags.or(ended_early.then(|| Status::aborted("the stream ended")));
                         return failure.map(|status| (Err(network.failed(&status)), None));
                     };
-                    let answer = answer.and_then(|(answer, remembered)| {
+                    let answer = answer.and_then(|(answer, Sent { remembered, bytes, .. })| {
+                        network.extra_time.answered(bytes + unanswered.bytes());
+                        network.speeds.note_transfer(began, network.extra_time.get());
                         network.check_and_decode(&answer, remembered).map(StreamAnswer::into_result)
                     });
                     match answer {
@@ -327,7 +356,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
                             }
                             Some((Ok(answer), Some(inbound)))
                         }
-                        Err(status) => Some((Err(network.failed(&status)), None)),
+                        Err(status) => {
+                            Some((Err(network.transfer_failed(&status, unanswered.bytes())), None))
+                        }
                     }
                 }
             });
@@ -385,28 +416,31 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let header = SnapshotHeader { vote, meta: snapshot.meta, bytes: bytes.len() as u64 };
         // The transfer has no total deadline. It fails only if the peer stops accepting chunks.
         let (began, last_progress_ms) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+        let (size, stall_max) = (bytes.len(), option.soft_ttl() + self.extra_time.get());
         let stalled = async {
             loop {
                 let last = began + Duration::from_millis(last_progress_ms.load(Ordering::Relaxed));
-                if last.elapsed() >= option.soft_ttl() {
+                if last.elapsed() >= stall_max {
                     return;
                 }
-                tokio::time::sleep_until(last + option.soft_ttl()).await;
+                tokio::time::sleep_until(last + stall_max).await;
             }
         };
         let send = async {
             let header = self.pack(&header)?;
             let (format, level) = (header.format, header.level);
             let last_progress_ms = last_progress_ms.clone();
+            let (speeds, extra) = (self.speeds.clone(), self.extra_time.get());
             // Flow control pulls each chunk when the peer can accept it, so this measures progress.
             let chunks = (0..bytes.len()).step_by(CHUNK_BYTES).map(move |from| {
                 last_progress_ms.store(began.elapsed().as_millis() as u64, Ordering::Relaxed);
+                speeds.note_transfer(began, extra);
                 let body = bytes[from..bytes.len().min(from + CHUNK_BYTES)].to_vec();
                 Packed { format, body, level, ..Packed::default() }
             });
             let messages = stream::iter(std::iter::once(header).chain(chunks));
             let remembered = self.handshakes.remembered(self.id);
-            let answer = self.client()?.install_snapshot(messages).await?;
+            let answer = self.transfer_client()?.install_snapshot(messages).await?;
             let SnapshotAnswer(theirs) = self.check_and_decode(answer.get_ref(), remembered)?;
             if theirs == vote {
                 // Record only the term. The peer may have ignored the snapshot, and it purges its
@@ -419,9 +453,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
             closed = cancel => return Err(closed.into()),
             () = stalled => {
                 let stalled = Status::deadline_exceeded("snapshot not accepted in time");
-                return Err(self.failed(&stalled).into());
+                return Err(self.transfer_failed(&stalled, size).into());
             }
-            answer = send => answer.map_err(|status| self.failed(&status))?,
+            answer = send => answer.map_err(|status| self.transfer_failed(&status, size))?,
         };
         self.snapshot_in_transfer = None;
         Ok(answer)
@@ -468,27 +502,38 @@ fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
 }
 
-/// For each unanswered request of a stream: when it was sent, and the peer's watermark as
-/// remembered then. Clones share the queue.
+/// One request of a stream.
+struct Sent {
+    at: Instant,
+    /// The peer's watermark as remembered then.
+    remembered: Promise,
+    bytes: usize,
+}
+
+/// The unanswered requests of a stream. Clones share the queue.
 #[derive(Clone, Default)]
-struct Unanswered(Arc<Mutex<VecDeque<(Instant, Promise)>>>);
+struct Unanswered(Arc<Mutex<VecDeque<Sent>>>);
 
 impl Unanswered {
-    fn all(&self) -> MutexGuard<'_, VecDeque<(Instant, Promise)>> {
+    fn all(&self) -> MutexGuard<'_, VecDeque<Sent>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn bytes(&self) -> usize {
+        self.all().iter().map(|sent| sent.bytes).sum()
     }
 }
 
-/// Returns the next reply of an append stream, with the watermark remembered before its request.
+/// Returns the next reply of an append stream, with its request.
 /// Fails if a reply is outstanding for longer than `within`.
 async fn next_answer(
     inbound: &mut tonic::Streaming<Packed>,
     unanswered: &Unanswered,
     timeout: impl Fn() -> Duration,
-) -> Option<Result<(Packed, Promise), Status>> {
+) -> Option<Result<(Packed, Sent), Status>> {
     let last = Instant::now();
     loop {
-        let outstanding_since = unanswered.all().front().map(|(sent_at, _)| last.max(*sent_at));
+        let outstanding_since = unanswered.all().front().map(|sent| last.max(sent.at));
         let until = outstanding_since.unwrap_or_else(Instant::now) + timeout();
         let answer = match tokio::time::timeout_at(until, inbound.message()).await {
             Ok(Ok(Some(answer))) => answer,
@@ -501,7 +546,7 @@ async fn next_answer(
         };
         let unexpected = || Status::internal("received an unexpected answer");
         let request = unanswered.all().pop_front().ok_or_else(unexpected);
-        return Some(request.map(|(_, remembered)| (answer, remembered)));
+        return Some(request.map(|sent| (answer, sent)));
     }
 }
 

@@ -312,6 +312,11 @@ impl Service {
     /// [`NotAnswered::NotLeader`], or [`NotAnswered::NoQuorum`] when leadership
     /// is not confirmed by a quorum within [`ANSWER_MAX`].
     pub async fn read<T>(&self, look: impl FnOnce(&Ledger) -> T) -> Result<(AsOf, T), NotAnswered> {
+        // Raft may be waiting for the disk, and would not even name the leader.
+        if self.speeds().is_disk_stalled() && !self.node_status().has_quorum {
+            let detail = format!("the disk of node-{} does not complete writes", self.inner.id);
+            return Err(NotAnswered::NoQuorum { detail });
+        }
         let confirm = async {
             let linearizer = self.inner.raft.get_read_linearizer(ReadPolicy::ReadIndex).await?;
             linearizer.await_ready(&self.inner.raft).await?;

@@ -3,9 +3,11 @@
 //! A snapshot of a million leases takes most of a second of CPU time, and as much disk time.
 //! openraft starts one after a fixed number of entries, so all nodes would write at once and no
 //! quorum would be fast. Each node therefore triggers its snapshots at different log indexes, its
-//! *turns*. It skips a turn if the snapshot is large and few commands were applied. openraft's
-//! policy remains as an upper bound.
+//! *turns*. It skips a turn if the snapshot is large and few commands were applied. A leader also
+//! skips it while a follower catches up over a slow link, because the follower would need another
+//! snapshot once the log is purged. openraft's policy remains as an upper bound.
 
+use super::speed::Speeds;
 use super::{LogId, Raft};
 use crate::store::state_machine::{Applied, View};
 
@@ -19,7 +21,7 @@ const LARGE_BYTES: u64 = 16 << 20;
 const BYTES_PER_COMMAND: u64 = 1 << 10;
 
 /// Triggers a snapshot at each turn of node `own`, once in `every` entries. Never returns.
-pub(crate) async fn run(own: u64, every: u32, raft: Raft, view: View) {
+pub(crate) async fn run(own: u64, every: u32, raft: Raft, view: View, speeds: Speeds) {
     let every = every.into();
     let mut progress = view.progress();
     let mut turn = 0;
@@ -31,7 +33,10 @@ pub(crate) async fn run(own: u64, every: u32, raft: Raft, view: View) {
         drop(progress.wait_for(|applied| index(*applied) >= turn).await);
         // Raft may have just written a snapshot itself, or installed a later one from the leader.
         let (bytes, commands) = view.snapshot_bytes_and_commands();
-        if index(view.covered()) + every / 10 < turn && is_worth_writing(bytes, commands) {
+        if index(view.covered()) + every / 10 < turn
+            && is_worth_writing(bytes, commands)
+            && !speeds.has_slow_transfer()
+        {
             // Raft refuses while it writes another snapshot, or after it has stopped.
             drop(raft.trigger().snapshot().await);
         }

@@ -1,4 +1,4 @@
-//! Detects slow disks and CPU starvation, to extend deadlines and move work off a starved node.
+//! Detects slow disks and CPU starvation, to extend deadlines and move work off an impaired node.
 //!
 //! A follower reports its own [`Speed`] in its replies to heartbeats. The leader summarizes the
 //! reports as [`Findings`], and sends those with its heartbeats. Both travel in a gRPC header,
@@ -32,10 +32,13 @@ const SYNC_MIN: Duration = Duration::from_millis(100);
 /// A disk that has not finished a sync in this time counts as failed.
 pub(crate) const SYNC_MAX: Duration = Duration::from_secs(8);
 
+/// A write that takes this long has stalled, unless the other disks are slow too.
+const STALL_MIN: Duration = Duration::from_secs(4);
+
 /// A node is starved if its timer is [`HEARTBEAT`] late this often within [`LATE_WINDOW`].
 const LATE_TIMES: usize = 5;
 const LATE_WINDOW: Duration = Duration::from_secs(3);
-/// The minimum time between two leadership transfers by a starved leader.
+/// The minimum time between two leadership transfers by a starved or stalled leader.
 const TRANSFER_GAP: Duration = Duration::from_secs(2);
 
 /// How often an overdue call checks whether the disks still explain its delay.
@@ -100,6 +103,8 @@ struct State {
     late: VecDeque<Instant>,
     followers: BTreeMap<u64, (Speed, Instant)>,
     findings: Option<(Findings, Instant)>,
+    /// Until when a transfer to a follower counts as slow and in progress.
+    slow_transfer_until: Option<Instant>,
 }
 
 impl Speeds {
@@ -127,6 +132,13 @@ impl Speeds {
         self.findings().is_stuck
     }
 
+    /// Returns whether this node's disk has stopped completing writes. An idle node notices that
+    /// too, because it logs share heartbeats every second.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        let current = self.0.log.sync_time().current();
+        current > SYNC_MAX || (current > STALL_MIN && self.findings().slow.is_empty())
+    }
+
     /// Returns whether this node is starved of CPU while the others can do its work.
     pub(crate) fn is_to_be_avoided(&self) -> bool {
         self.lags(self.0.own) && self.times_late() == LATE_TIMES
@@ -140,6 +152,23 @@ impl Speeds {
     /// Returns whether `follower` replies to this leader and is neither slow nor starved.
     pub(super) fn is_healthy(&self, follower: u64) -> bool {
         self.of_follower(follower) == Some(Speed::default())
+    }
+
+    /// Returns whether `follower` has answered one of the last two heartbeats.
+    pub(super) fn has_just_answered(&self, follower: u64) -> bool {
+        self.state().followers.get(&follower).is_some_and(|(_, at)| at.elapsed() < 2 * HEARTBEAT)
+    }
+
+    /// Records progress of a transfer that `began` then, and that has `extra` time for a slow link.
+    pub(super) fn note_transfer(&self, began: Instant, extra: Duration) {
+        if !extra.is_zero() && began.elapsed() > SILENCE_MAX {
+            self.state().slow_transfer_until = Some(Instant::now() + extra);
+        }
+    }
+
+    /// Returns whether a follower is catching up over a slow link.
+    pub(super) fn has_slow_transfer(&self) -> bool {
+        self.state().slow_transfer_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// Names the disks that delay commits, if any do.
@@ -218,7 +247,7 @@ impl Speeds {
     }
 
     /// Measures how late this node's timer fires. A leader also updates the findings, and transfers
-    /// leadership if it is starved itself.
+    /// leadership if it is starved itself or its disk has stalled.
     pub(crate) async fn run(
         &self,
         raft: &Raft,
@@ -226,6 +255,7 @@ impl Speeds {
         clock: &dyn Clock,
     ) -> Infallible {
         let (mut transferred, warning) = (None::<Instant>, Throttle::default());
+        let mut was_stalled = false;
         loop {
             let sleep_began = clock.boot();
             sleep(HEARTBEAT).await;
@@ -237,24 +267,39 @@ impl Speeds {
             if self.is_to_be_avoided() && warning.allows() {
                 tracing::warn!("this node is short of CPU; its clients go to the others");
             }
+            let is_stalled = self.is_disk_stalled();
+            match (std::mem::replace(&mut was_stalled, is_stalled), is_stalled) {
+                (false, true) => tracing::error!("this node's disk does not complete writes"),
+                (true, false) => tracing::info!("this node's disk completes writes again"),
+                _ => {}
+            }
             if !service.leads() {
                 continue;
             }
             let membership = raft.server_metrics().borrow_watched().membership_config.clone();
             let voters = membership.membership().voter_ids().filter(|node| *node != self.0.own);
             let followers = voters.filter_map(|node| Some((node, self.of_follower(node)?)));
-            let findings = Findings::of(&followers.chain([(self.0.own, self.own())]).collect());
+            let speeds = followers.chain([(self.0.own, self.own())]).collect();
+            let findings = Findings::of(&speeds);
             let before = self.findings();
             self.state().findings = Some((findings.clone(), Instant::now()));
             if findings.sync >= SILENCE_MAX && before.sync < SILENCE_MAX {
                 tracing::warn!(cause = self.slow_disks(), "answers are slow");
             }
-            if self.is_to_be_avoided() && transferred.is_none_or(|at| at.elapsed() > TRANSFER_GAP) {
+            let must_transfer = self.is_to_be_avoided()
+                || has_stalled_alone(self.0.log.sync_time().current(), &speeds);
+            if must_transfer && transferred.is_none_or(|at| at.elapsed() > TRANSFER_GAP) {
                 drop(transfer_leadership(raft, service, None).await);
                 transferred = Some(Instant::now());
             }
         }
     }
+}
+
+/// Returns whether a write has stalled for `current` while a quorum has much faster disks. If
+/// shared storage stalls, all nodes wait about equally long, and no election could succeed.
+fn has_stalled_alone(current: Duration, speeds: &BTreeMap<u64, Speed>) -> bool {
+    current > STALL_MIN && speeds.values().filter(|it| it.sync < current / 2).count() >= 2
 }
 
 fn write<T: Serialize + Default + PartialEq>(headers: &mut MetadataMap, value: &T) {
@@ -289,6 +334,19 @@ mod tests {
         assert_eq!(of(&[SLOW]), Findings::default(), "no disk is blamed without a quorum");
         assert_eq!(of(&[HEALTHY, SLOW]).slow, [2]);
         assert!(!of(&[HEALTHY, SLOW, STUCK]).is_stuck && of(&[HEALTHY, STUCK, STUCK]).is_stuck);
+    }
+
+    #[test]
+    fn a_stalled_leader_transfers_only_to_a_quorum_with_faster_disks() {
+        let transfers = |seconds, followers: &[Speed]| {
+            let own = Speed { sync: Duration::from_secs(seconds), ..HEALTHY };
+            let speeds = (1..).zip([own].into_iter().chain(followers.iter().copied()));
+            has_stalled_alone(own.sync, &speeds.collect())
+        };
+        assert!(transfers(5, &[HEALTHY, HEALTHY]) && transfers(5, &[SLOW, STARVED]));
+        assert!(!transfers(3, &[HEALTHY, HEALTHY]), "the disk is only slow");
+        assert!(!transfers(60, &[HEALTHY]), "an election would need this node's vote");
+        assert!(!transfers(10, &[STUCK, STUCK]) && !transfers(10, &[HEALTHY, STUCK]));
     }
 
     #[test]

@@ -130,19 +130,26 @@ impl NodeStatus {
             // It may be cut off from the leader alone, which the others still follow.
             _ => (hears_leader, "no contact with the leader"),
         };
+        // Raft reports a new leader only after it has saved its vote, which needs the disk.
+        let is_stalled = speeds.is_disk_stalled();
+        let (role, leader) = match role {
+            RaftRole::Leader if is_stalled && !is_confirmed => (RaftRole::Follower, None),
+            _ => (role, leader),
+        };
         // A follower forwards requests on a connection that it opens.
         let is_linked = role == RaftRole::Leader
             || metrics.current_leader.is_some_and(|leader| links.to(leader).outbound);
         let unready = match () {
             () if is_draining => Some("shutting down"),
             () if role == RaftRole::Down => Some("raft has stopped"),
+            () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
+            () if is_stalled => Some("the disk does not complete writes"),
             () if !is_cleared => Some(FENCED_STATUS),
             () if !is_formed => Some("the cluster is not formed"),
             () if leader.is_none() => Some("no leader is known"),
             () if !is_confirmed => Some(unconfirmed),
             () if !is_linked => Some("cannot dial the leader"),
             () if links.client_ports.is_stuck() => Some("the client port does not answer"),
-            () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
             () if role != RaftRole::Leader && speeds.is_to_be_avoided() => Some("short of CPU"),
             () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),
             () => None,

@@ -60,6 +60,7 @@ use crate::server::inspect::Window;
 use crate::server::{stop_reason, watchdog};
 use crate::store::Disk;
 use crate::store::log::{Flush, Log};
+use crate::store::monitor::Monitor;
 use crate::store::state_machine::{Happened, Machine, View};
 use enrollment::Enrolled;
 
@@ -327,6 +328,7 @@ async fn run_and_drain(
         setup.snapshots.every,
         raft.clone(),
         view.clone(),
+        speeds.clone(),
     )));
     background.spawn(spawn_abortable(proposer.run(service.elections())));
     background.spawn(spawn_abortable(signer::prove_shares(shares.clone(), service.clone())));
@@ -366,6 +368,11 @@ async fn run_and_drain(
     background
         .spawn(spawn_abortable(history_backfill::run(view.history().clone(), peer_pool.clone())));
     background.spawn(spawn_abortable(notify_waiters(service.clone(), view.clone(), events)));
+    let data = setup.data.clone().map(|path| Monitor::new(path, hosting));
+    if let Some(data) = &data {
+        data.inspect().await;
+        background.spawn(spawn_abortable(data.clone().run()));
+    }
 
     clients.listen().and(peers.listen()).and(health.listen()).map_err(NodeError::Listen)?;
     let (closer, closing_clients) = closing();
@@ -383,7 +390,7 @@ async fn run_and_drain(
         metrics: metrics.clone(),
         engine: setup.engine,
         certificates: certificates.clone(),
-        data: setup.data.clone(),
+        data: data.clone(),
         proxies: setup.proxies.clone(),
         sync: setup.sync.clone(),
         balancers: balancers.clone(),
@@ -416,8 +423,7 @@ async fn run_and_drain(
         Bounds { streams: PEER_STREAMS_MAX, unread_bytes: PEER_UNREAD_BYTES_MAX, ..bounds },
         closing_peers.clone(),
     ));
-    let health_routes =
-        health::routes(service.clone(), metrics.clone(), handshakes.clone(), setup.data.clone());
+    let health_routes = health::routes(service.clone(), metrics.clone(), handshakes.clone(), data);
     let health_routes = balancers.observe(health_routes);
     let serving_health =
         spawn(serve(health, health_routes, health::bounds(&setup.limits), closing_peers));

@@ -31,8 +31,9 @@ use crate::base::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::store::peer_watermarks::Memory;
 use crate::store::watermark::Promise;
 
-/// The size of one message to a lagging follower: enough to use the link fully without stalling it.
-const REPLICATION_LIMIT: Limit = Limit { pairs: 512, bytes: 1 << 20 };
+/// The size of one message to a lagging follower. Messages are pipelined, so small ones fill a fast
+/// link too, and on a slow link each answer shows progress.
+const REPLICATION_LIMIT: Limit = Limit { pairs: 512, bytes: 64 << 10 };
 /// The size of one scan while the log is loaded.
 const LOAD_LIMIT: Limit = Limit { pairs: 4_096, bytes: 8 << 20 };
 

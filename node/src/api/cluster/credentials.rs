@@ -148,7 +148,7 @@ impl Cluster {
         work: impl FnOnce(PathBuf) -> T + Send + 'static,
     ) -> Result<T, Status> {
         let data = self.data.clone().ok_or_else(|| self.invalid("this node has no disk"))?;
-        let done = tokio::task::spawn_blocking(move || work(data)).await;
+        let done = tokio::task::spawn_blocking(move || work(data.path().to_owned())).await;
         done.map_err(|_| Status::unknown("the call ended without a reply"))
     }
 }

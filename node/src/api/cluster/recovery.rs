@@ -31,7 +31,8 @@ impl Backups for Cluster {
         let mut reply =
             v2::GetRecoveryReply { node: self.bootstrapper.node.0, ..Default::default() };
         let unread = |error| self.invalid(format!("cannot read the recovery data: {error}"));
-        let recovery = self.data.as_deref().map(Recovery::read).transpose().map_err(unread)?;
+        let recovery = self.data.as_ref().map(|data| Recovery::read(data.path()));
+        let recovery = recovery.transpose().map_err(unread)?;
         if let Some(recovery) = recovery.flatten() {
             (reply.plan, reply.container) = (recovery.plan(), recovery.container());
             reply.recipients = recovery.recipients;

@@ -43,8 +43,10 @@ pub(crate) struct Scrape {
     pub(crate) snapshot_index: u64,
     pub(crate) ledgers_differing: u64,
     pub(crate) epochs_differing: u64,
-    /// Free and total bytes. `None` on a simulated node, which has no file system.
+    /// Total and free bytes. `None` on a simulated node, which has no file system.
     pub(crate) disk: Option<(u64, u64)>,
+    pub(crate) disk_stalled: bool,
+    pub(crate) data_lost: bool,
 }
 
 /// Totals since the cluster was formed.
@@ -166,7 +168,9 @@ impl Metrics {
         self.snapshot.set(gauge_value(scrape.snapshot_index));
         self.ledgers_differing.set(gauge_value(scrape.ledgers_differing));
         self.epochs_differing.set(gauge_value(scrape.epochs_differing));
-        if let Some((free, size)) = scrape.disk {
+        self.disk_stalled.set(i64::from(scrape.disk_stalled));
+        self.data_lost.set(i64::from(scrape.data_lost));
+        if let Some((size, free)) = scrape.disk {
             self.disk_free.set(gauge_value(free));
             self.disk_size.set(gauge_value(size));
         }

@@ -132,6 +132,20 @@ impl PeerHandshakes {
         self.compare(node, message, remembered)
     }
 
+    /// Like [`Self::compare_message`], but accepts any watermark from `opened_at` on, which was
+    /// recorded for `node` when the message's stream opened.
+    pub(crate) fn compare_streamed(
+        &self,
+        node: u64,
+        message: &Packed,
+        opened_at: Promise,
+    ) -> Result<(), HandshakeError> {
+        if watermark_of(node, &message.promises) < opened_at {
+            return self.compare_message(node, message);
+        }
+        self.compare(node, message, opened_at)
+    }
+
     /// Fails unless this node is cleared. A denial thus also ends messages that are in progress.
     pub(crate) fn require_cleared(&self) -> Result<(), HandshakeError> {
         if self.inner.fencing.is_cleared() { Ok(()) } else { Err(HandshakeError::NotCleared) }

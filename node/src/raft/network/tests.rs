@@ -7,6 +7,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use license::product::NodeId;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
 use crate::net::listener::Stream as PeerStream;
@@ -188,13 +189,13 @@ async fn a_snapshot_transfer_times_out_only_when_it_stalls() {
         let (_, mut network) = node_1(SnapshotPeer(ours, per_chunk)).await;
         let snapshot = Snapshot {
             meta: crate::raft::SnapshotMeta::default(),
-            snapshot: SnapshotBytes(vec![7; 60 * CHUNK_BYTES].into()),
+            snapshot: SnapshotBytes(vec![7; 15 << 20].into()),
         };
         let (never, option) = (std::future::pending(), RPCOption::new(limit));
         network.full_snapshot(ours, snapshot, never, option).await
     };
     let began = Instant::now();
-    send(limit / 20).await.expect("a slow transfer completes");
+    send(limit / 160).await.expect("a slow transfer completes");
     assert!(began.elapsed() > 2 * limit);
     let stalled = send(100 * limit).await.expect_err("a stalled transfer fails");
     assert!(stalled.to_string().contains("not accepted in time"), "{stalled}");
@@ -264,4 +265,74 @@ async fn an_overtaken_transfer_request_is_sent_again() {
         network.transfer_leader(transfer, RPCOption::new(Duration::from_millis(400))).await;
     result.expect_err("the peer refuses every attempt");
     assert!(received.load(Ordering::SeqCst) > 1, "the request must be retried");
+}
+
+/// A peer behind a link that carries this many bytes a second to it, after a buffer of 1 MiB.
+struct SlowLink<D>(D, u32);
+
+impl<D: Dial> Dial for SlowLink<D> {
+    fn dial(&self, id: u64, address: &str) -> Dialing {
+        let (dialing, rate) = (self.0.dial(id, address), self.1);
+        Box::pin(async move {
+            let (near, far) = tokio::io::duplex(1 << 20);
+            let (mut from_us, mut to_us) = tokio::io::split(far);
+            let (mut from_peer, mut to_peer) = tokio::io::split(dialing.await?);
+            tokio::spawn(async move { tokio::io::copy(&mut from_peer, &mut to_us).await });
+            tokio::spawn(async move {
+                let mut packet = [0; 1_500];
+                while let Ok(bytes @ 1..) = from_us.read(&mut packet).await {
+                    tokio::time::sleep(Duration::from_secs(bytes as u64) / rate).await;
+                    to_peer.write_all(&packet[..bytes]).await?;
+                }
+                std::io::Result::Ok(())
+            });
+            Ok(Box::new(near) as Box<dyn PeerStream>)
+        })
+    }
+}
+
+/// 2 Mbit/s and 128 kbit/s.
+const SLOW_RATES: [u32; 2] = [250_000, 16_000];
+
+#[tokio::test(start_paused = true)]
+async fn large_appends_get_through_a_slow_link_and_the_timeouts_are_short_afterwards() {
+    for rate in SLOW_RATES {
+        let (_, mut network) = node_1(SlowLink(INSTANT_PEER, rate)).await;
+        let mut attempt = async || {
+            let small = stream::once(async {
+                tokio::time::sleep(Duration::from_secs(100)).await;
+                append(100_000, 1)
+            });
+            let appends = stream::iter([append(0, 100_000)]).chain(small).boxed();
+            let answers = network.stream_append(appends, RPCOption::new(HEARTBEAT)).await;
+            let Ok(answers) = answers else { return false };
+            answers.filter(|answer| std::future::ready(answer.is_ok())).count().await == 2
+        };
+        assert!(!attempt().await, "a dead peer is noticed quickly");
+        assert!(attempt().await || attempt().await || attempt().await, "at {rate} bytes/s");
+        assert_eq!(network.extra_time.get(), Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_gets_through_a_slow_link() {
+    let ours = Vote::new_committed(5, 1);
+    for rate in SLOW_RATES {
+        let (_, mut network) = node_1(SlowLink(SnapshotPeer(ours, Duration::ZERO), rate)).await;
+        let mut failures = 0;
+        loop {
+            let snapshot = Snapshot {
+                meta: crate::raft::SnapshotMeta::default(),
+                snapshot: SnapshotBytes(vec![7; 4 << 20].into()),
+            };
+            let option = RPCOption::new(Duration::from_secs(60));
+            let sent = network.full_snapshot(ours, snapshot, std::future::pending(), option).await;
+            let Err(error) = sent else { break };
+            failures += 1;
+            assert!(failures <= 4, "at {rate} bytes/s: {error}");
+        }
+        assert!(network.speeds.has_slow_transfer(), "the leader keeps its log for the follower");
+        tokio::time::sleep(network.extra_time.get()).await;
+        assert!(!network.speeds.has_slow_transfer());
+    }
 }
