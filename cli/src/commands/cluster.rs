@@ -12,6 +12,7 @@ mod freezes;
 mod grow;
 mod install;
 mod maintenance;
+mod may_stop;
 mod plan;
 mod replace;
 pub(super) mod restore;
@@ -63,6 +64,7 @@ enum Action {
     Doctor(doctor::Doctor),
     SupportBundle(support_bundle::SupportBundle),
     TransferLeader(transfer_leader::TransferLeader),
+    MayStop(may_stop::MayStop),
     Maintenance(maintenance::Maintenance),
     EndFreeze(end_freeze::EndFreeze),
     Upgrade(upgrade::Upgrade),
@@ -127,6 +129,7 @@ impl Cluster {
                 Action::SupportBundle(bundle) => bundle.run(call).await,
                 Action::TransferLeader(transfer) => transfer.run(call).await,
                 Action::EndFreeze(end) => end.run(call, target()?).await,
+                Action::MayStop(question) => question.run(call, target()?).await,
                 Action::Maintenance(window) => window.run(call, target()?).await,
                 Action::Upgrade(upgrade) => upgrade.run(call, target()?).await,
                 Action::Replace(replace) => replace.run(call).await,

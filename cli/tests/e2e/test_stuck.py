@@ -2,6 +2,7 @@
 
 import fcntl
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -51,6 +52,23 @@ def test_a_server_that_fails_exits_although_nobody_reads_its_log(site):  # noqa:
     with socket.create_server((site.host, site.port)), open(reader), open(writer):
         done = subprocess.run(site.command(), env=site.env, stderr=writer, timeout=60)
     assert done.returncode == 1
+
+
+def test_the_doctor_names_a_servers_lost_data(site):  # noqa: F811
+    def lost():
+        return [it for it in site.findings() if it["code"] == "DATA_LOST"]
+
+    site.set_up()
+    assert "maintenance" in site.run("cluster", "may-stop", 1, code=3).stdout
+    # Only one of the three answers the doctor.
+    for name in ("node-1", "node-2", "node-3"):
+        (site.dir / name).rename(site.home / "aside")
+        [finding] = lost()
+        assert finding["about"] == "server" and name in finding["what"]
+        (site.home / "aside").rename(site.dir / name)
+        assert not lost()
+    shutil.rmtree(site.dir / "node-2/data")
+    assert "single-server.md" in lost()[0]["advice"]
 
 
 def test_the_watchdog_hears_of_a_server_only_while_its_listener_runs(site):  # noqa: F811

@@ -64,6 +64,49 @@ fn a_node_that_is_stopped_is_named_and_then_the_quorum() {
     assert!(!said.contains("it is not known whether"), "{said}");
 }
 
+/// The exit code of `trine cluster may-stop`, and its reasons.
+fn may_stop(caller: &Caller, words: &[&str]) -> (Option<i32>, String) {
+    let output = caller.run(&[&["--json", "cluster", "may-stop"], words].concat());
+    let answer: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(answer["may_stop"], output.status.success(), "{answer}");
+    (output.status.code(), answer["reasons"].to_string())
+}
+
+#[test]
+fn a_node_may_stop_only_while_the_others_can_serve_without_it() {
+    let cluster = Cluster::alone();
+    let caller = cluster.caller();
+    cluster.license("cad", 1);
+    let allowed = |node| assert_eq!(may_stop(caller, &[node, "--wait", "1m"]).0, Some(0));
+    let refused = |node, why: &str| {
+        eventually(why, || {
+            let (code, reasons) = may_stop(caller, &[node]);
+            assert_ne!(code, Some(0));
+            (code == Some(3) && reasons.contains(why)).then_some(())
+        });
+    };
+    allowed("node-1");
+    caller.refused(2, &["cluster", "may-stop", "9"]).says(&["node-9 is not a member"]);
+
+    let data = cluster.servers().layout().home(Server::Node(2)).join("data");
+    let aside = data.with_file_name("aside");
+    fs::rename(&data, &aside).expect("the directory is moved");
+    until_found(caller, &[], 8, &[("DATA_LOST", "node-2")]);
+    refused("1", "deleted, moved or replaced");
+    fs::rename(&aside, &data).expect("it is moved back");
+    until_found(caller, &[], 0, &[]);
+
+    cluster.stop(Server::Node(3));
+    refused("1", "node-3 does not answer");
+    allowed("3");
+    cluster.block_on(async { cluster.servers().start(Server::Node(3)) }).expect("it starts");
+    allowed("1");
+
+    cluster.stop(Server::Node(2));
+    cluster.stop(Server::Node(3));
+    assert_eq!(may_stop(caller, &["1"]).0, Some(4));
+}
+
 #[test]
 fn a_leader_with_a_closed_client_port_hands_over_or_is_no_lost_quorum() {
     let cluster = Cluster::for_failover();

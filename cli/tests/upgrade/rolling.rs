@@ -179,6 +179,7 @@ fn a_rolling_upgrade_interrupts_no_application() {
 
     let version = env!("CARGO_PKG_VERSION");
     for (upgraded, node) in (1..).zip(rolling_order(&cluster)) {
+        caller.page(&["cluster", "may-stop", &node.to_string(), "--wait", "1m"]);
         replace_build(&cluster, Server::Node(node), trine());
         load.go_on("work on mixed builds");
         assert_eq!(version_of(&cluster, node), version);

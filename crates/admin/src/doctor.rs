@@ -11,6 +11,7 @@ pub mod direct;
 pub mod finding;
 pub mod gather;
 pub mod lost_share;
+pub mod may_stop;
 pub mod observations;
 pub mod other_cluster;
 mod outdated_rules;

@@ -19,6 +19,7 @@ use std::time::Duration;
 use admin::call::Call;
 use admin::connection::{Connection, interrupted, until_interrupted};
 use admin::context::{Purpose, Target};
+use admin::doctor::may_stop;
 use admin::report::seats;
 use clap::{Args, ValueEnum as _};
 use common::exit::Exit;
@@ -302,6 +303,17 @@ fn repeat(load: &Load, span: Span, marks: Vec<Mark>) -> Repeat {
         grants: load.record.pulse(Kind::Grant, span, step),
         renewals: load.record.pulse(Kind::Renewal, span, step),
     }
+}
+
+/// Waits until the cluster can serve without `node`.
+async fn until_may_stop(operator: &Target, node: u64, wait: Duration) -> Result<(), Failure> {
+    let connection = Connection::to(operator.clone()).await?;
+    let answer = may_stop::ask(&connection, &operator.nodes, node, wait, |_| {}).await?;
+    if answer.may_stop {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("node-{node} may not stop: {}", answer.reasons.join("; ")))
+        .next("`trine cluster doctor` says what is wrong"))
 }
 
 /// Lets another node lead, and marks it.

@@ -68,10 +68,7 @@ impl Doctor {
         let seeds = super::nodes(&target, call);
         let connection = Connection::to(target).await?;
         let seen = gather::gather(&connection, &seeds, &self.balancer).await;
-        if let Some(refused) = seen.turned_away() {
-            return Err(Failure::not_allowed(refused.reason.as_str(), &refused.message)
-                .next("check your credentials: this command needs an unexpired operator or viewer certificate from this cluster's CA (TRINE_CERT, TRINE_KEY, TRINE_CA)"));
-        }
+        seen.require_admitted()?;
         if seen.is_nobody_there() {
             let asked: Vec<&str> =
                 seen.nodes.iter().chain(&seen.doors).map(Seen::address).collect();

@@ -139,7 +139,7 @@ impl Plan {
                 return page.line(format_args!("  trine cluster grow --dir {dir}"));
             }
             if followed.is_up {
-                return page.line("The cluster is running, so install them one at a time.");
+                return page.line("The cluster is running, so install them one at a time, a node's after `trine cluster may-stop NODE`.");
             }
             page.line(format_args!("  trine cluster form --dir {dir}"));
             page.line(format_args!("  trine --context {} license request", quoted(context)));

@@ -122,7 +122,10 @@ impl RotateCa {
         lines.push(
             "  Joined machines need nothing. Join codes from before now end in step 2.".into(),
         );
-        lines.push("2. Install these bundles, one at a time.".into());
+        lines.push(
+            "2. Install these bundles, one at a time, each after `trine cluster may-stop NODE`."
+                .into(),
+        );
         let nodes = planned.bundles.iter().filter(|one| one.server.starts_with("node-"));
         lines.extend(nodes.map(|one| format!("  {}", install_line(one))));
         Ok(lines.join("\n"))

@@ -4,7 +4,7 @@ mod balancers;
 mod builds;
 mod certificates;
 mod clocks;
-mod disks;
+pub(super) mod disks;
 mod licenses;
 mod nodes;
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use common::failure::Failure;
 use serde::Deserialize;
 use trine_client::{CallError, Reason};
 use wire::{v1, v2};
@@ -139,6 +140,13 @@ impl Observations {
             return None;
         }
         said.into_iter().flatten().find(|problem| problem.reason.is_about_the_caller())
+    }
+
+    /// Fails if the servers have refused the caller's credentials.
+    pub fn require_admitted(&self) -> Result<(), Failure> {
+        let Some(refused) = self.turned_away() else { return Ok(()) };
+        Err(Failure::not_allowed(refused.reason.as_str(), &refused.message)
+            .next("check your credentials: this command needs an unexpired operator or viewer certificate from this cluster's CA (TRINE_CERT, TRINE_KEY, TRINE_CA)"))
     }
 
     /// `node-2`, or the address of one whose number nobody knows.

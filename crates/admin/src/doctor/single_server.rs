@@ -65,6 +65,9 @@ pub fn reword(finding: &mut Finding) {
             "check that it runs (systemctl status trine-server, or sc.exe query Trine), and read its log"
         }
         "NODE_SILENT" | "LEDGER_DIFFERS" | "PEER_UNREACHED" => RESTORE,
+        "DATA_LOST" => {
+            "do not stop it yet. If the data was moved or unmounted, put it back; a copy does not do. Otherwise follow \"If the directory is deleted\" in docs/operate/single-server.md"
+        }
         "CERTIFICATE_ENDING" | "CERTIFICATE_REFUSED" => {
             "it renews its certificates by itself: check its clock, and see its log for why it did not"
         }

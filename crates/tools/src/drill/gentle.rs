@@ -16,7 +16,7 @@ use super::played::Played;
 use super::record::{Marks, Span};
 use super::report::{Repeat, Seats};
 use super::scenario::Scenario;
-use super::{Drill, Drilled, GENTLE_CROWD, Limits, hand_over, progress, repeat};
+use super::{Drill, Drilled, GENTLE_CROWD, Limits, hand_over, progress, repeat, until_may_stop};
 
 /// How long it is watched after each step.
 const WATCHED: Duration = Duration::from_secs(3);
@@ -26,9 +26,6 @@ const BREATH: Duration = Duration::from_secs(1);
 
 /// How long a restarted node may take to be back.
 const BACK_MAX: Duration = Duration::from_secs(300);
-
-/// A node may be so many entries behind and count as back.
-const BEHIND_MAX: u64 = 1_000;
 
 impl Drill {
     pub(super) async fn gently(
@@ -62,7 +59,6 @@ impl Drill {
                 GENTLE_CROWD.seats()
             ))
             .await?;
-        round.whole().await?;
         let drilled = Drilled::now(context.display().to_string(), &operator).await?;
         let load =
             Load::start(application, product, GENTLE_CROWD, self.vendor_root.as_deref()).await?;
@@ -114,7 +110,6 @@ impl Round<'_> {
         tokio::time::sleep(BREATH).await;
         self.begin();
         self.play(scenario).await?;
-        self.whole().await?;
         tokio::time::sleep(WATCHED).await;
         let span = Span { from: self.marks.began, to: load::now() };
         let repeat = repeat(load, span, std::mem::take(&mut self.marks.list));
@@ -151,7 +146,8 @@ impl Round<'_> {
         let status = connection.operator().status().await;
         let mut nodes = status.map_err(|error| connection.unread(&error))?.nodes;
         nodes.sort_by_key(|node| node.leader);
-        for node in nodes {
+        for node in &nodes {
+            until_may_stop(self.operator, node.id, BACK_MAX).await?;
             let host = node.client_address.rsplit_once(':').map_or("", |(host, _)| host);
             let before = self
                 .process_at(&node.client_address)
@@ -175,11 +171,12 @@ impl Round<'_> {
                     .await?;
                 }
             }
-            self.wait_until_back(&node, &before).await?;
-            self.whole().await?;
+            self.wait_until_back(node, &before).await?;
             self.mark(format_args!("node-{} is back", node.id));
         }
-        Ok(())
+        // The last node has caught up when another may stop.
+        let Some(first) = nodes.first() else { return Ok(()) };
+        until_may_stop(self.operator, first.id, BACK_MAX).await
     }
 
     /// Names the process that answers at a node's address.
@@ -223,36 +220,6 @@ impl Round<'_> {
             return Ok(());
         }
         Err(Failure::refused("NOT_WANTED", "nothing more was done"))
-    }
-
-    /// Waits until all members are alive and have nearly everything.
-    async fn whole(&self) -> Result<(), Failure> {
-        let connection = Connection::to(self.operator.clone()).await?;
-        let deadline = load::now() + BACK_MAX;
-        loop {
-            let missing = match connection.operator().status().await {
-                Ok(status) => {
-                    let furthest = status.nodes.iter().filter_map(|node| node.applied_index).max();
-                    let behind = |node: &wire::v1::Node| {
-                        furthest.unwrap_or(0).saturating_sub(node.applied_index.unwrap_or(0))
-                    };
-                    let waits = |node: &&wire::v1::Node| !node.alive || behind(node) > BEHIND_MAX;
-                    match status.nodes.iter().find(waits) {
-                        None => return Ok(()),
-                        Some(node) if !node.alive => format!("node-{} is down", node.id),
-                        Some(node) => {
-                            format!("node-{} is {} entries behind", node.id, behind(node))
-                        }
-                    }
-                }
-                Err(error) => error.to_string(),
-            };
-            if load::now() >= deadline {
-                return Err(Failure::failed(format!("the cluster is not healthy: {missing}"))
-                    .next("`trine cluster doctor` says what is wrong"));
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
     }
 }
 

@@ -162,6 +162,7 @@ impl Lab {
                 Scenario::SlowDisk => &["slow", &node, "0"],
                 Scenario::PacketLoss => &["lose", "0"],
                 Scenario::DiskFull => &["empty", &node],
+                Scenario::DiskFrozen => &["thaw", &node],
                 _ => return None,
             };
             let why = match self.command(undo).output().await {
@@ -184,6 +185,13 @@ impl Lab {
             }
         }
         if let [leader] = leaders[..] { Some(leader) } else { None }
+    }
+
+    /// Whether a node reports its stalled disk to Prometheus, and is neither ready nor the leader.
+    pub(super) async fn reports_stall(&self, node: Host) -> bool {
+        let Some(page) = health::get_at(node.health(), "/metrics").await else { return false };
+        let names = ["trine_disk_stalled", "trine_ready", "trine_is_leader"];
+        names.map(|name| health::metric(&page.body, name)) == [1.0, 0.0, 0.0].map(Some)
     }
 
     /// The balancers that hold the virtual IP.

@@ -7,11 +7,11 @@ use admin::context::Target;
 use common::failure::Failure;
 use trine_client::clock::Moment;
 
-use super::hand_over;
 use super::lab::{Host, Lab};
 use super::load::{Load, now};
 use super::record::{Kind, Mark, Marks, Span};
 use super::scenario::Scenario;
+use super::{hand_over, until_may_stop};
 
 /// How long a fault lasts that ends by itself.
 const FAULT: Duration = Duration::from_secs(5);
@@ -132,6 +132,13 @@ impl<'a> Play<'a> {
             Scenario::QuorumLost => return self.lose_quorum().await,
             Scenario::ClockOff => self.move_clock().await?,
             Scenario::DiskFull => self.fill_disk().await?,
+            Scenario::DiskFrozen => {
+                let leader = self.leader().await?;
+                self.freeze_disk(leader).await?;
+                self.whole("after the thaw").await?;
+                let follower = self.follower().await?;
+                self.freeze_disk(follower).await?;
+            }
             Scenario::SlowDisk => self.slow_disks().await?,
             Scenario::StarvedNode => return self.starve().await,
             Scenario::PacketLoss => {
@@ -232,6 +239,9 @@ impl<'a> Play<'a> {
         let balancers =
             Host::BALANCERS.into_iter().filter(|balancer| *balancer != master).chain([master]);
         for host in nodes.chain(balancers) {
+            if let Host::Node(node) = host {
+                until_may_stop(self.operator, node.into(), WHOLE_MAX).await?;
+            }
             self.restart(host).await?;
             self.whole("before the next is restarted").await?;
         }
@@ -306,6 +316,23 @@ impl<'a> Play<'a> {
             self.lab.start(node).await?;
         }
         Ok(())
+    }
+
+    async fn freeze_disk(&mut self, node: Host) -> Result<(), Failure> {
+        self.mark(format_args!("{node}'s file system is frozen"));
+        self.lab.run(&["freeze", &node.to_string()]).await?;
+        let noticed = tokio::time::timeout(3 * FAULT, async {
+            while !self.lab.reports_stall(node).await || self.lab.leader().await.is_none() {
+                tokio::time::sleep(BREATH / 10).await;
+            }
+        });
+        if noticed.await.is_err() {
+            self.lab.run(&["thaw", &node.to_string()]).await?;
+            let what = format!("{node} did not report its frozen disk, or no other node led");
+            return Err(Failure::failed(what).next(LEFT_UP));
+        }
+        self.mark(format_args!("{node} is not ready, and another node leads"));
+        self.heal().await
     }
 
     async fn leader(&self) -> Result<Host, Failure> {

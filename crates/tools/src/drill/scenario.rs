@@ -48,6 +48,8 @@ pub(super) enum Scenario {
     ClockOff,
     /// One node's disk is full for five seconds
     DiskFull,
+    /// The leader's file system is frozen until it has handed over and is not ready; then a follower's
+    DiskFrozen,
     /// Every sync on all three nodes takes 1.5 s, for fifteen seconds
     SlowDisk,
     /// One node is paused for 300 ms of every 320, for ten seconds
@@ -84,6 +86,7 @@ impl Scenario {
             Self::QuorumLost => "quorum-lost",
             Self::ClockOff => "clock-off",
             Self::DiskFull => "disk-full",
+            Self::DiskFrozen => "disk-frozen",
             Self::SlowDisk => "slow-disk",
             Self::StarvedNode => "starved-node",
             Self::PacketLoss => "packet-loss",

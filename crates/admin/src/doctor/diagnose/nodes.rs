@@ -10,6 +10,7 @@ use wire::v1::checkup::Member;
 
 use super::super::finding::{FORM, Finding, INSTALL_CERTIFICATE};
 use super::super::observations::{Observations, Problem, Seen, name};
+use super::disks::disk_stalled;
 use crate::doctor::before_restore::FromBefore;
 use crate::doctor::settling::is_unheard;
 use crate::doctor::{other_cluster, quorum};
@@ -230,7 +231,8 @@ fn as_the_leader_sees(
     status: &v1::StatusReply,
     node: &v1::Node,
 ) -> Vec<Finding> {
-    let answers = seen.answering().any(|answering| answering.id == node.id);
+    // A stalled disk has a finding of its own, which explains the silence and the lag.
+    let answers = seen.answering().any(|it| it.id == node.id && disk_stalled(it).is_none());
     let mut findings = Vec::new();
     if node.ledger_differs {
         findings.push(Finding::error(

@@ -7,6 +7,7 @@ mod clocks;
 mod licenses;
 mod links;
 mod machines;
+mod may_stop;
 
 use std::collections::BTreeSet;
 

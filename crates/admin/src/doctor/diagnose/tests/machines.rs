@@ -30,6 +30,23 @@ fn a_slow_disk_is_told_by_its_latest_syncs() {
 }
 
 #[test]
+fn a_stalled_disk_is_one_error() {
+    let stalled = |seen: &mut Observations| {
+        seen.checkup(2).syncs = Some(Syncs { count: 1, median_us: 9_000_000, p99_us: 9_000_000 });
+        seen.cluster().nodes[1].alive = false;
+        seen.cluster().nodes[1].matched_index = Some(1);
+    };
+    assert_eq!(found(stalled), [error("DISK_STALLED", "node-2")]);
+}
+
+#[test]
+fn a_lost_data_directory_is_an_error() {
+    assert_eq!(found(|seen| seen.checkup(2).disk = None), [error("DATA_LOST", "node-2")]);
+    let replaced = |seen: &mut Observations| seen.checkup(3).lost_file = "/data/engine".into();
+    assert_eq!(found(replaced), [error("DATA_LOST", "node-3")]);
+}
+
+#[test]
 fn a_certificate_is_renewed_in_time_or_it_is_an_error() {
     const DAY: i64 = 24 * 60 * MINUTE;
     for (which, at) in [("client", 0), ("peer", 1), ("ca", 2)] {
