@@ -52,6 +52,7 @@ NEEDED = set().union(
     tcp("bootstrap", "node", 22450),
     tcp("backup", "node", 22450),
     tcp("rollout", "api", 443, 6443),
+    tcp("rollout", "node", 22450),
     tcp("console", "node", 22450, 22452),
     tcp("console", "balancer", 22450, 22453),
     # A vendor's portal, and the identity provider.
@@ -138,7 +139,9 @@ def test_an_upgrade_cuts_nothing_off_and_opens_only_seats_to_an_application(
         deny(release, *directions)
     release.helm("install", *EVERYTHING, chart=released_chart(tmp_path, "0.1.4"))
     before = admitted(release)
-    assert (before >= NEEDED) == (not directions)
+    # The rollout pod of that release did not call the nodes.
+    may_stop = tcp("rollout", "node", 22450)
+    assert (before | may_stop >= NEEDED) == (not directions)
     notes = release.helm("upgrade", "--reuse-values")
     after = admitted(release)
     # The site's own policy may limit the console's visitors, so the chart must not admit any.
@@ -149,7 +152,7 @@ def test_an_upgrade_cuts_nothing_off_and_opens_only_seats_to_an_application(
     opened = besides_dns(after - before, "cad")
     assert {it for it in opened if it[0] == "cad"} == expected
     assert "Ingress" not in directions or not [it for it in after if it[1] == "cad"]
-    assert directions or after == before
+    assert directions or after == before | may_stop
 
 
 @pytest.mark.parametrize("direction", ["", "Ingress", "Egress"])

@@ -25,6 +25,16 @@ from conftest import eventually
 
 THREE_ZONES = "aaabbbccc"
 DONE = "all nodes are up to date and ready"
+# The simulated pods run no nodes. This answers for them, from the file `answers` beside it.
+MAY_STOP = """#!/bin/sh
+[ "$1 $2" = 'cluster may-stop' ] || exit 2
+! grep -x "node-$3 may not stop now" "$(dirname "$0")/answers"
+"""
+# Runs the command of `kubectl exec TARGET -- COMMAND` here.
+KUBECTL = """#!/bin/sh
+[ "$3" = exec ] || exec {} "$@"
+shift 5 && exec "$@"
+"""
 BACKUP_CLAIM = """
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -140,6 +150,23 @@ class TestPlacement:
             assert pod["spec"]["priority"] == (1000 if is_trine else 0)
 
 
+def stand_ins(pool):
+    """A directory with programs that stand in for `trine` and `kubectl exec`."""
+    directory = pool.site.directory(pool.namespace, "stand-ins")
+    if not (directory / "answers").exists():
+        (directory / "answers").touch()
+        for name, text in {"trine": MAY_STOP, "kubectl": KUBECTL}.items():
+            (directory / name).write_text(text.format(shutil.which("kubectl")))
+            (directory / name).chmod(0o755)
+    return directory
+
+
+def restart_nodes(pool):
+    path = f"PATH={stand_ins(pool)}:{pool.site.env['PATH']}"
+    script = DEPLOY / "helm/restart-nodes"
+    return pool.site.network.start("restart", "env", path, script, pool.namespace)
+
+
 @contextmanager
 def rollout(pool):
     """Runs the current rollout pod's script with its own permissions. Yields its log's reader."""
@@ -150,7 +177,14 @@ def rollout(pool):
         pods = component(pool.sync(), "rollout")
         return [it for it in pods if it["spec"]["containers"][0]["args"] == args and state_of(it)]
 
-    pod = Pod(pool, eventually(current, 180)[0], []).start()
+    pool.kubectl("create", "secret", "generic", "trine-console", "--from-literal=a=b", code=None)
+    manifest = eventually(current, 180)[0]
+    manifest["spec"]["containers"][0]["env"].append({"name": "PATH", "value": "/dev/shm:/usr/bin"})
+    pod = Pod(pool, manifest, [])
+    for name in ("trine", "answers"):
+        (pod.shared_memory / name).unlink(missing_ok=True)
+        (pod.shared_memory / name).hardlink_to(stand_ins(pool) / name)
+    pod.start()
     try:
         yield pod.main.log
         if DONE in pod.main.log():
@@ -253,6 +287,19 @@ class TestRollout:
             pool.state = lambda pod: READY
             one_at_a_time(pool, lambda: DONE in log())
 
+    def test_a_ready_node_restarts_only_once_it_may_stop(self, workers):
+        pool = installed(workers, "abc")
+        before, answers = uids(pool.settle()), stand_ins(pool) / "answers"
+        answers.write_text("node-1 may not stop now\n")
+        script = restart_nodes(pool)
+        pool.helm("upgrade", "--set=image.tag=next")
+        with rollout(pool) as log:
+            one_at_a_time(pool, lambda: log().endswith("now\n") and "ing trine-node-3" in log())
+            assert uids(pool.settle())["1"] == before["1"] and DONE not in log()
+            answers.write_text("")
+            one_at_a_time(pool, lambda: DONE in log() and script.poll() is not None)
+        assert script.returncode == 0
+
     def test_a_replacement_restarts_no_other_node(self, workers):
         pool = installed(workers, "abc")
         before = uids(pool.settle())
@@ -267,9 +314,7 @@ class TestRollout:
         pool = installed(workers, "abc")
         pool.helm("upgrade", "--set=image.tag=next")
         with rollout(pool) as log:
-            script = pool.site.network.start(
-                "restart", DEPLOY / "helm/restart-nodes", pool.namespace
-            )
+            script = restart_nodes(pool)
             one_at_a_time(pool, lambda: DONE in log() and script.poll() is not None)
         assert script.returncode == 0
 
@@ -277,7 +322,7 @@ class TestRollout:
         pool = installed(workers, "abc", "--set=rollout.enabled=false")
         pool.helm("upgrade", "--set=rollout.enabled=false,image.tag=next")
         assert not pool.get("roles")
-        script = pool.site.network.start("restart", DEPLOY / "helm/restart-nodes", pool.namespace)
+        script = restart_nodes(pool)
         one_at_a_time(pool, lambda: script.poll() is not None)
         assert script.returncode == 0
         assert {image(it) for it in pool.settle().values()} == {"trine:next"}

@@ -38,6 +38,14 @@ others_are_ready() { # STATEFULSET
   done
 }
 
+# Prints the reasons against it. After a rollback, the image may be too old to have the command.
+may_stop() { # STATEFULSET
+  local answer
+  others_are_ready "$1" || return 1
+  trine cluster may-stop --help >/dev/null 2>&1 || return 0
+  answer=$(trine cluster may-stop "${1##*-}" 2>&1) || { echo "$answer" && return 1; }
+}
+
 # A node that does not run serves nobody, and the new revision may repair it, unless that
 # revision fails on another node.
 needs_repair() { # STATEFULSET
@@ -63,7 +71,7 @@ evict() { # STATEFULSET
 
 # Evicts at most one pod, and prints the state. Succeeds when nothing is left to do.
 step() {
-  local set answer waiting=''
+  local set answer waiting='' is_done=true
   for set in "${sets[@]}"; do
     if ! answer=$(api GET "/apis/apps/v1/namespaces/$namespace/statefulsets/$set") ||
       ! pods[$set]=$(api GET "/api/v1/namespaces/$namespace/pods/$set-0"); then
@@ -75,13 +83,15 @@ step() {
     [[ $answer == *"$revision"* ]] || { echo "waiting for the update of $set" && return 1; }
   done
   for set in "${sets[@]}"; do
-    if ! is_current "$set" && ! is_ending "$set" && { others_are_ready "$set" || needs_repair "$set"; }; then
+    if ! is_current "$set" && ! is_ending "$set" && { needs_repair "$set" || may_stop "$set"; }; then
       evict "$set"
       return 1
     fi
     is_ready "$set" || waiting+=" $set"
+    is_current "$set" || is_done=false
   done
   [ -z "$waiting" ] || { echo "waiting until these are ready:$waiting" && return 1; }
+  $is_done
 }
 
 until state=$(step); do

@@ -19,7 +19,7 @@ spec:
   ingress:
     - from: {{- list $peers.node | toYaml | nindent 8 }}
       ports: [{port: 22450}, {port: 22451}]
-    - from: {{- concat $operators (list $peers.balancer $peers.backup) | toYaml | nindent 8 }}
+    - from: {{- concat $operators (list $peers.balancer $peers.backup $peers.rollout) | toYaml | nindent 8 }}
       ports: [{port: 22450}]
     - from: {{- concat $operators (list $peers.balancer) $policy.monitoring | toYaml | nindent 8 }}
       ports: [{port: 22452}]
@@ -73,10 +73,9 @@ spec:
     {{- range $policy.apiServerPorts }}
     - ports: [{port: {{ . }}}]
     {{- end }}
-    {{- else }}
+    {{- end }}
     - to: {{- list $peers.node | toYaml | nindent 8 }}
       ports: [{port: 22450}, {port: 22452}]
-    {{- end }}
     {{- if eq $component "console" }}
     - to: {{- list $peers.balancer | toYaml | nindent 8 }}
       ports: [{port: 22450}, {port: 22453}]

@@ -59,6 +59,7 @@ spec:
             - | {{- .Files.Get "files/rollout.sh" | replace "$" "$$" | trim | nindent 14 }}
             - rollout
           args: {{ concat (list .Release.Namespace (include "trine.node.revision" .)) $sets | toJson }}
+          env: {{- include "trine.operatorEnv" . | nindent 12 }}
           # `helm upgrade --wait` and `kubectl rollout status` wait for this.
           startupProbe:
             exec: {command: [bash, -c, "[ -e /dev/shm/done ]"]}
@@ -66,13 +67,16 @@ spec:
             failureThreshold: 100000
           resources:
             requests: {cpu: 10m, memory: 16Mi}
-            limits: {memory: 64Mi}
+            limits: {memory: 512Mi}
           volumeMounts:
             - {name: identity, mountPath: /etc/trine, readOnly: true}
       volumes:
         - name: identity
           projected:
+            defaultMode: 288 # 0440
             sources:
+              # For `trine cluster may-stop`. create-secrets makes it even without a console.
+              - secret: {name: {{ $name }}-console}
               - configMap: {name: kube-root-ca.crt}
               - serviceAccountToken: {path: token}
 {{- end }}
