@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use trine_client::Endpoint;
 use wire::v1;
 
-use super::diagnose::disks::{data_lost, disk_stalled};
+use super::diagnose::disks::data_lost;
 use super::gather::gather;
 use super::observations::{Observations, name};
 use crate::connection::Connection;
@@ -18,6 +18,8 @@ use crate::validity;
 /// How long the other nodes get to confirm a new log entry. That takes three syncs.
 const CONFIRM_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// Holders would lose their seats if every commit had to wait for a slower disk.
+const SYNC_MAX_US: u64 = 4_000_000;
 
 /// The answer for one node.
 #[derive(Debug, Serialize)]
@@ -104,10 +106,9 @@ pub(super) fn obstacles(seen: &Observations, status: &v1::StatusReply, node: u64
         return vec![reason.to_owned()];
     }
     let faults = others.iter().filter_map(|other| fault(seen, other, &others));
-    let stalled = seen.answering().filter(|it| it.id != node).filter_map(disk_stalled);
-    let disks = stalled.chain(seen.answering().filter_map(data_lost));
-    let disks = disks.map(|finding| format!("{}: {}", finding.about, finding.what));
-    disks.chain(faults).chain(missing_shares(seen, status, node)).collect()
+    let lost = seen.answering().filter_map(data_lost);
+    let lost = lost.map(|finding| format!("{}: {}", finding.about, finding.what));
+    lost.chain(faults).chain(missing_shares(seen, status, node)).collect()
 }
 
 /// Returns why `member` could not serve together with the other nodes that `stay`.
@@ -118,8 +119,10 @@ fn fault(seen: &Observations, member: &v1::Node, stay: &[&v1::Node]) -> Option<S
     };
     let mut peers = answer.checkup.iter().flat_map(|checkup| &checkup.members);
     let unreached = peers.find(|it| !it.problem.is_empty() && stay.iter().any(|s| s.id == it.id));
+    let sync_us = answer.checkup.as_ref().and_then(|it| it.syncs).map_or(0, |it| it.median_us);
     match unreached {
         Some(peer) => Some(format!("{who} does not reach {}: {}", name(peer.id), peer.problem)),
+        None if sync_us > SYNC_MAX_US => Some(format!("the disk of {who} has stalled")),
         None if !member.alive => Some(format!("{who} sends the leader no heartbeats")),
         None if member.ledger_differs => Some(format!("the ledger of {who} differs")),
         None => None,

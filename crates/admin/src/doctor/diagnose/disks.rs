@@ -12,8 +12,8 @@ const MEDIAN_MAX_US: u64 = 50_000;
 const P99_MAX_US: u64 = 400_000;
 /// A node whose syncs take longer at present reports only that one time.
 const PRESENT_MAX_US: u64 = 1_000_000;
-/// A leader whose sync takes longer transfers leadership.
-const STALLED_US: u64 = 4_000_000;
+/// A node whose sync takes longer is not ready, however slow the other disks are.
+const STALLED_US: u64 = 8_000_000;
 /// Fewer syncs say nothing of the median.
 const SYNCS_MIN: u64 = 20;
 /// Fewer say nothing of one in a hundred: it would be the slowest one or two, and a
@@ -37,7 +37,7 @@ pub(crate) fn data_lost(node: &v1::NodeStatusReply) -> Option<Finding> {
 }
 
 /// The finding for a node whose disk does not complete a write.
-pub(crate) fn disk_stalled(node: &v1::NodeStatusReply) -> Option<Finding> {
+pub(super) fn disk_stalled(node: &v1::NodeStatusReply) -> Option<Finding> {
     let syncs = node.checkup.as_ref()?.syncs.filter(|syncs| syncs.median_us > STALLED_US)?;
     Some(Finding::error(
         "DISK_STALLED",
