@@ -253,7 +253,10 @@ impl Seats {
     /// Starts to look for seats. `token` is 0 unless the holder already has one.
     pub(crate) fn start(self: &Arc<Self>, request: SeatRequest, token: u64) {
         let (seats, request) = (Arc::clone(self), Arc::new(request));
-        let (acquire, ids) = (self.client.acquire_as(SeatRequest::clone(&request)), ids(&request));
+        // A caller without a wait expects no queue position from the agent.
+        let mut upstream = SeatRequest::clone(&request);
+        upstream.start = false;
+        let (acquire, ids) = (self.client.acquire_as(upstream), ids(&request));
         let sent_ms = request.not_after_ms.saturating_sub(NOT_AFTER_AHEAD_MS);
         let wait = Duration::from_millis(request.wait_until_ms.saturating_sub(sent_ms));
         let (mut entries, leases) = (lock(&self.entries), ids.clone());

@@ -1,7 +1,6 @@
 //! Backs up the simulated cluster and restores it.
 
 use ledger::cluster::backup::Backup;
-use ledger::level::Level;
 use wire::v1::{BeginRestoreReply, BeginRestoreRequest, RestorePartRequest};
 
 use crate::sim::clients::endpoint;
@@ -45,7 +44,7 @@ impl Simulation {
     pub async fn restore_with_default_freeze(&self, backup: &Backup) {
         let begun = self.wipe_and_begin_restore(backup, backup.ledger.default_freeze_ms()).await;
         self.finish_restore(backup, &begun).await;
-        if backup.ledger.level() >= Level::SIX {
+        if !backup.ledger.shorter_freezes_ms().is_empty() {
             self.operator().operator().narrow_freeze().await.expect("the freeze is narrowed");
         }
     }

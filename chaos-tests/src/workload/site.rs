@@ -124,7 +124,7 @@ impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
         let rng = &mut Seed::new(seed).stream("site", 0);
         let is_single_server = rng.random_bool(0.25);
-        let levels: &[&[u16]] = &[&[6], &[2, 3, 4, 5, 6], &[1, 4], &[1, 2, 3, 5]];
+        let levels: &[&[u16]] = &[&[7], &[2, 3, 4, 5, 6, 7], &[1, 4], &[1, 2, 3, 5]];
         let levels =
             levels[..if is_single_server { 1 } else { 4 }].choose(rng).expect("a nonempty list");
         let mut plan = Self {

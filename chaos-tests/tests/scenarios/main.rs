@@ -3,6 +3,7 @@
 mod amnesia;
 mod balancers;
 mod batching;
+mod changes;
 mod closed_ports;
 mod determinism;
 mod failover;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use devcluster::Server;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use trine_client::Standing;
@@ -161,4 +162,34 @@ fn a_paused_job_with_two_products_keeps_its_place_if_one_is_full_when_the_freeze
     user.give_back(&earlier);
     job.until_said("continuing the job");
     assert_eq!(holders(&cluster, "plot"), ["both"]);
+}
+
+#[test]
+fn only_a_request_through_a_balancer_begins_the_last_minute_of_the_freeze() {
+    let cluster = Cluster::alone();
+    let user = cluster.caller();
+    cluster.license("cad", 1);
+    user.give_back(&user.json(&words("acquire cad")));
+    back_up(user, "a.backup", "a.key");
+    Server::BALANCERS.into_iter().for_each(|balancer| cluster.stop(balancer));
+    lose_everything(&cluster, &[1, 2, 3]);
+    restore(&cluster, "--yes");
+
+    let direct = user.with("TRINE_HOST", hosts(&cluster));
+    let left_ms = || direct.json(&words("cluster status"))["cluster"]["quiet_ms"].as_u64();
+    let refusal = eventually("the license serves", || {
+        assert_eq!(left_ms(), Some(60_000), "the operator's calls must not begin the minute");
+        Some(direct.refused(3, &["acquire", "cad"])).filter(|it| it.reason == "RESTORED")
+    });
+    refusal.says(&["start the balancers"]);
+    assert!(left_ms() > Some(50 * 60_000));
+
+    cluster.restart_as(Server::Balancer(1), super::cluster::trine());
+    let port = cluster.servers().ports().client(Server::Balancer(1));
+    let application = user.with("TRINE_HOST", format!("127.0.0.1:{port}"));
+    let mut job = queue(&application, "new", "cad --wait 5m");
+    job.until_said("place");
+    assert!(left_ms() <= Some(60_000));
+    direct.json(&words("cluster end-freeze --yes"));
+    job.until_said("ready");
 }

@@ -169,10 +169,11 @@ impl Acquire {
 
     /// Marks the request as a paused program's, which has priority after a restore. While the
     /// request is queued, `callback` is called every few seconds, with `true` during a grant
-    /// freeze.
+    /// freeze. `token` is the fencing token of the program's last lease.
     #[doc(hidden)]
-    pub fn paused(mut self, callback: impl Fn(bool) + Send + Sync + 'static) -> Self {
-        self.edit().paused = true;
+    pub fn paused(mut self, token: u64, callback: impl Fn(bool) + Send + Sync + 'static) -> Self {
+        let request = self.edit();
+        (request.paused, request.former_token) = (true, token);
         self.params.on_freeze =
             Some(Arc::new(move |it| callback(it == crate::sources::source::Freeze::Active)));
         self
@@ -358,5 +359,6 @@ fn one_seat(context: &Context, product: &str) -> SeatRequest {
     request.requester.clone_from(&context.requester);
     request.project.clone_from(&context.project);
     request.ttl_ms = 30_000;
+    request.start = true;
     request
 }

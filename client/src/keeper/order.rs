@@ -38,6 +38,8 @@ pub(crate) struct Constraints {
     pub(super) feature: Option<Feature>,
     /// The priority to claim at the source of the current lease, in case that was restored.
     pub(super) restore_priority: Option<RestorePriority>,
+    /// The fencing token of the current lease, which shows that it is from before a restore.
+    pub(super) token: u64,
     pub(super) without_trials: bool,
     /// The server of the current lease is not asked under another credential either.
     pub(super) without_same_server: bool,

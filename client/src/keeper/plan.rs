@@ -503,6 +503,7 @@ impl Plan {
             current: Some((state.source, current)),
             feature: (!may_lose_features).then_some(feature),
             restore_priority,
+            token: grant.token,
             // A trial's days are not spent on an outage that the license tolerates.
             without_trials: is_server && move_at.is_some_and(|at| now < at + state.tolerance()),
             without_same_server: matches!(after_end, Some(AfterEnd::Lost | AfterEnd::Notice)),

@@ -241,6 +241,8 @@ impl Search<'_> {
             let request = Arc::make_mut(&mut params.request);
             request.reclaim = restore_priority == Some(RestorePriority::Running);
             request.paused = restore_priority == Some(RestorePriority::Paused);
+            request.former_token = restore_priority.map_or(0, |_| self.constraints.token);
+            request.start = false;
             params.on_freeze.take_if(|_| source != current);
         }
         let target = &*self.sources.all[source];
@@ -310,13 +312,14 @@ impl Search<'_> {
         attempt: &Attempt,
         end: Moment,
     ) -> Result<Vec<Found>, AcquireError> {
-        let (mut params, rest) = (self.params.clone(), &attempt.rest);
-        let Some(first) = rest.items.first() else { return Ok(Vec::new()) };
+        let (mut params, mut rest) = (self.params.clone(), Arc::clone(&attempt.rest));
+        let Some(first) = attempt.rest.items.first() else { return Ok(Vec::new()) };
         let (context, all) = (&self.sources.context, &self.sources.all);
         let end = if attempt.is_brief { context.now() } else { end };
         if attempt.is_brief {
             params.patience = params.patience.min(context.answer_within);
             (params.extension, params.fail_fast) = (Duration::ZERO, true);
+            Arc::make_mut(&mut rest).start = false;
         }
         let servers = self.allowed().filter(|(_, kind)| *kind == Kind::Server);
         let mut servers: Vec<_> = servers.map(|(source, _)| source).collect();
@@ -324,7 +327,7 @@ impl Search<'_> {
         let is_down = |source: usize| params.lease.is_none() && all[source].is_down();
         sort_by_key(&mut servers, |it| (!all[*it].may_have(&first.product), is_down(*it)));
         let at_one_server = self
-            .hedge(&servers, AcquireParams { request: Arc::clone(rest), ..params.clone() }, end)
+            .hedge(&servers, AcquireParams { request: Arc::clone(&rest), ..params.clone() }, end)
             .await;
         let may_split = servers.len() > 1 && rest.items.len() > 1 && params.lease.is_none();
         if !(may_split
@@ -337,7 +340,7 @@ impl Search<'_> {
         let (mut items, mut leases) = (Vec::from_iter(rest.items.iter().enumerate()), Vec::new());
         sort_by_key(&mut items, |(_, item)| &item.product);
         for (position, item) in items {
-            let params = AcquireParams { request: request::only(rest, item), ..params.clone() };
+            let params = AcquireParams { request: request::only(&rest, item), ..params.clone() };
             leases.push((position, Box::pin(self.hedge(&servers, params, end)).await?));
         }
         sort_by_key(&mut leases, |(position, _)| *position);

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Ask, Id, Model, RequestState, Seat, Subject};
+use super::{Ask, Effect, Id, Model, Options, RequestState, Seat, Subject};
 
 const FREEZE_MIN_MS: u64 = 60_000;
 const FREEZE_MAX_MS: u64 = 86_400_000;
+const HOUR_MS: u64 = 3_600_000;
 const TOKENS_PER_EPOCH: u64 = 1 << 20;
 
 /// The state of a requesting program after a restore. Earlier variants go first in the queue.
@@ -31,12 +32,51 @@ pub(super) struct Freeze {
     is_narrowed: bool,
     /// The last fencing token in the backup.
     last_token: u64,
+    /// The time of the restore, and the highest token that a lease from before it can have.
+    restored: Option<(u64, u64)>,
+    /// From level 7, whether the freeze waits for applications.
+    awaits_applications: bool,
+    /// When their first requests came: on the usual route, and past the balancers.
+    first_usual: Option<u64>,
+    first_direct: Option<u64>,
 }
 
 impl Model {
     /// Returns the default length of the freeze in milliseconds, which is enough for every product.
     pub fn default_freeze(&self) -> u64 {
-        self.freeze.longest.values().max().map_or(FREEZE_MAX_MS, |hold| self.freeze_for(*hold))
+        self.longest_freeze(7)
+    }
+
+    fn longest_freeze(&self, level: u16) -> u64 {
+        let assumed = match (self.freeze.longest.is_empty(), self.granted) {
+            (false, _) => 0,
+            (true, 0) if level >= 7 => HOUR_MS,
+            (true, _) => FREEZE_MAX_MS,
+        };
+        let longest = self.longest_holds(level).into_values().fold(assumed, u64::max);
+        self.freeze_for(longest.max(self.least_hold(level, None)))
+    }
+
+    /// Returns the longest lease that each product has had. Level 7 adds those that are awaited.
+    fn longest_holds(&self, level: u16) -> BTreeMap<&'static str, u64> {
+        let mut holds = self.freeze.longest.clone();
+        for id in self.queue.iter().filter(|id| level >= 7 && self.extras(**id).borrow.is_none()) {
+            let ask = self.asked(*id).unwrap();
+            let hold = holds.entry(ask.product).or_default();
+            *hold = self.ttl(ask).max(*hold);
+        }
+        holds
+    }
+
+    /// Returns the policy's longest minimum TTL for a product or for any, from level 7.
+    fn least_hold(&self, level: u16, product: Option<&str>) -> u64 {
+        let rules = self.rules.iter().filter(|rule| {
+            rule.products.is_empty() || product.is_none_or(|it| rule.products.contains(&it))
+        });
+        rules.fold(0, |least, rule| match rule.effect {
+            Effect::MinimumTtl(millis) if level >= 7 => least.max(millis),
+            _ => least,
+        })
     }
 
     fn freeze_for(&self, hold: u64) -> u64 {
@@ -47,13 +87,23 @@ impl Model {
     /// Restores a backup of the current state, and freezes grants for `length` milliseconds. The
     /// nodes must attest every share again.
     pub fn restore(&mut self, epoch: u64, length: u64) {
-        let is_default = self.level >= 6 && length == self.default_freeze();
-        let used = self.freeze.longest.iter().filter(|(_, hold)| is_default && **hold > 0);
-        let own = used.map(|(product, hold)| (*product, self.clock + self.freeze_for(*hold)));
+        let is_default = self.level >= 6 && length == self.longest_freeze(self.level);
+        let is_narrowable = is_default && !self.freeze.longest.is_empty();
+        let used = self
+            .longest_holds(self.level)
+            .into_iter()
+            .filter(|(_, hold)| is_narrowable && *hold > 0);
+        let own = used.map(|(product, hold)| {
+            let hold = hold.max(self.least_hold(self.level, Some(product)));
+            (product, self.clock + self.freeze_for(hold))
+        });
         self.freeze.own = own.filter(|(_, until)| *until < self.clock + length).collect();
         self.freeze.until = self.clock + length;
         self.freeze.is_narrowed = false;
         self.freeze.last_token = self.tokens;
+        self.freeze.restored = Some((self.clock, epoch * TOKENS_PER_EPOCH));
+        self.freeze.awaits_applications = self.level >= 7 && length >= FREEZE_MIN_MS;
+        (self.freeze.first_usual, self.freeze.first_direct) = (None, None);
         self.tokens = epoch * TOKENS_PER_EPOCH;
         self.signed.clear();
         self.note_losses();
@@ -69,15 +119,30 @@ impl Model {
 
     /// Shortens the freeze of each product to what its own leases need.
     pub fn narrow_freeze(&mut self) {
-        if !self.freeze.is_narrowed && !self.freeze.own.is_empty() && self.clock < self.freeze.until
-        {
+        if !self.freeze.is_narrowed && !self.freeze.own.is_empty() && self.is_any_frozen() {
             self.freeze.is_narrowed = true;
             self.reviewed.clear();
         }
     }
 
+    /// Notes an application's request, which may have gone past the balancers.
+    pub fn note_request(&mut self, is_direct: bool) {
+        let Freeze { first_usual, first_direct, .. } = &mut self.freeze;
+        if is_direct { first_direct } else { first_usual }.get_or_insert(self.clock);
+    }
+
+    /// Returns when the earlier programs have had time to return, or `None` before any request.
+    pub fn opening(&self) -> Option<u64> {
+        if !self.freeze.awaits_applications {
+            return Some(0);
+        }
+        let usual = self.freeze.first_usual.map(|at| at + FREEZE_MIN_MS);
+        usual.into_iter().chain(self.freeze.first_direct.map(|at| at + HOUR_MS)).min()
+    }
+
     /// Ends the freeze of all products.
     pub fn end_freeze(&mut self) {
+        self.freeze.awaits_applications = false;
         self.freeze.until = self.freeze.until.min(self.clock);
         self.reviewed.clear();
     }
@@ -96,19 +161,53 @@ impl Model {
 impl Model {
     pub(super) fn record_lease_duration(&mut self, ask: &Ask) {
         if self.level >= 5 {
-            let hold = if self.extras(ask.id).borrow.is_some() { 0 } else { self.ttl(ask) };
+            let hold = if self.extras(ask.id).borrow.is_some() {
+                0
+            } else {
+                self.matching(ask).fold(self.ttl(ask), |hold, rule| match rule.effect {
+                    Effect::MinimumTtl(millis) => hold.max(millis),
+                    _ => hold,
+                })
+            };
             let longest = self.freeze.longest.entry(ask.product).or_default();
             *longest = hold.max(*longest);
         }
     }
 
     pub(super) fn is_any_frozen(&self) -> bool {
-        self.clock < self.freeze.until
+        self.clock < self.freeze.until || self.is_before_opening()
+    }
+
+    fn is_before_opening(&self) -> bool {
+        self.opening().is_none_or(|at| self.clock < at)
     }
 
     pub(super) fn is_frozen(&self, product: &str) -> bool {
+        self.may_have_lost_leases(product) || self.is_before_opening()
+    }
+
+    fn may_have_lost_leases(&self, product: &str) -> bool {
         let own = self.freeze.own.get(product).filter(|_| self.freeze.is_narrowed);
-        self.is_any_frozen() && own.is_none_or(|until| self.clock < *until)
+        self.clock < self.freeze.until && own.is_none_or(|until| self.clock < *until)
+    }
+
+    /// Returns the rank that a new request gets.
+    pub(super) fn rank(&self, ask: &Ask, options: &Options) -> Rank {
+        let names_earlier =
+            self.freeze.restored.zip(options.former_token).is_some_and(|((at, highest), token)| {
+                token <= highest && self.clock < at + 24 * HOUR_MS
+            });
+        if names_earlier || self.is_frozen(ask.product) { options.rank } else { Rank::Newcomer }
+    }
+
+    /// Returns the end of a new request's wait. A start waits out the freeze's last minute.
+    pub(super) fn wait_until(&self, ask: &Ask, options: &Options) -> Option<u64> {
+        let opening = self.opening().filter(|at| {
+            options.is_start
+                && (self.clock + 1..=self.clock + FREEZE_MIN_MS).contains(at)
+                && !self.may_have_lost_leases(ask.product)
+        });
+        ask.wait_until.max(opening.map(|at| at + 2_000))
     }
 
     pub(super) fn is_blocked_by_freeze(&self, ask: &Ask) -> bool {

@@ -92,7 +92,7 @@ impl Model {
         self.reviewed.clear();
     }
 
-    fn matching<'a>(&'a self, ask: &'a Ask) -> impl Iterator<Item = &'a Rule> {
+    pub(super) fn matching<'a>(&'a self, ask: &'a Ask) -> impl Iterator<Item = &'a Rule> {
         self.rules.iter().filter(|rule| rule.matches(ask, self.options(ask.id)))
     }
 

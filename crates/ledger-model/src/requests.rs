@@ -35,8 +35,12 @@ pub struct Options {
     pub more: Vec<Item>,
     /// Products to take instead, in order of preference. The model cannot queue such a request.
     pub alternatives: Vec<Item>,
-    /// The program's state after a restore. It matters only during a grant freeze.
+    /// The program's state after a restore.
     pub rank: Rank,
+    /// The fencing token of the program's last lease.
+    pub former_token: Option<u64>,
+    /// Whether the program is starting, and so waits out the last minute of a freeze.
+    pub is_start: bool,
     /// Set by the model: the requested product and count, if tokens pay for them.
     pub priced: Option<(&'static str, u64)>,
     /// Set by the model: whether the request arrived at level 5 or later.
@@ -88,7 +92,8 @@ impl Model {
         }
         let who = |ask: &Ask, it: &Options| (ask.product, ask.subject, it.user, it.machine);
         self.refused.retain(|it| who(&it.0, &it.1) != who(ask, &options));
-        let rank = if self.is_frozen(ask.product) { options.rank } else { Rank::Newcomer };
+        let rank = self.rank(ask, &options);
+        let ask = &Ask { wait_until: self.wait_until(ask, &options), ..ask.clone() };
         let known = Request {
             id: ask.id,
             subject: ask.subject,

@@ -195,6 +195,20 @@ pub enum Command {
     Access(Box<AccessChange>),
     /// Consumes units and charges them to a project.
     ConsumeFor(Consume, crate::name::Name),
+    /// Records the operator's command that precedes it in the same batch, unless that was refused
+    /// or changed nothing.
+    RecordChange(Action),
+    /// Reports that an application's request has reached a restored cluster.
+    NoteRequest(Route),
+}
+
+/// How an application's request has reached a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Route {
+    /// Through a balancer, or directly if the node has none.
+    Usual,
+    /// Directly, although the node has balancers.
+    PastBalancers,
 }
 
 impl Command {

@@ -59,13 +59,16 @@ pub(crate) struct Entry {
     pub(crate) pages: Vec<WrittenPage>,
     /// The queues to recheck, because some of their requests may now be granted.
     pub(crate) rechecks: Rechecks,
+    /// Whether the last command changed the state. It is only set before a
+    /// [`Command::RecordChange`].
+    has_changed: bool,
 }
 
 impl Entry {
     fn new(epoch: u64, index: u64, stamp: ClusterTime) -> Self {
         let next = LogId { epoch, index, position: 0 };
         let (events, records, pages, rechecks) = Default::default();
-        Self { next, stamp, events, records, pages, rechecks }
+        Self { next, stamp, events, records, pages, rechecks, has_changed: false }
     }
 
     /// Allocates the log id of the next reply.
@@ -125,8 +128,16 @@ impl Ledger {
             self.mark_unfrozen_queues(since, was_withheld, &mut entry);
         }
         self.serve_queues(&mut entry);
-        let replies =
-            batch.commands.iter().map(|command| self.answer(command, &mut entry)).collect();
+        let mut replies = Vec::with_capacity(batch.commands.len());
+        for (position, command) in batch.commands.iter().enumerate() {
+            let is_recorded =
+                matches!(batch.commands.get(position + 1), Some(Command::RecordChange(_)));
+            let before = is_recorded.then(|| self.hash());
+            let reply = self.answer(command, &mut entry);
+            entry.has_changed =
+                before.is_some_and(|hash| reply.outcome == Outcome::Done && hash != self.hash());
+            replies.push(reply);
+        }
         let (events, pages) = self.write_history(entry);
         self.take_checkpoint(index);
         Applied { replies, events, pages }
@@ -241,8 +252,14 @@ impl Ledger {
                 self.set_maintenance(body);
                 return Outcome::Done;
             }
-            Command::RecordAction(body) => {
+            // A retry changes nothing, so it gets no second record.
+            Command::RecordChange(_) if !entry.has_changed => return Outcome::Done,
+            Command::RecordAction(body) | Command::RecordChange(body) => {
                 self.record_action(body, entry);
+                return Outcome::Done;
+            }
+            Command::NoteRequest(route) => {
+                self.note_request(*route);
                 return Outcome::Done;
             }
         };

@@ -21,7 +21,7 @@ use crate::policy::PolicyRefusal;
 use crate::usage::Fact;
 
 /// The highest level that this build supports.
-pub const HIGHEST: Level = Level::SIX;
+pub const HIGHEST: Level = Level::SEVEN;
 
 /// The changes of each level, as shown to an operator before raising it.
 pub const CHANGES: &[(Level, &str)] = &[
@@ -45,6 +45,10 @@ pub const CHANGES: &[(Level, &str)] = &[
     (
         Level::SIX,
         "a grant freeze of its own length for each product, policy rules that name a license, unborrowable seats across a token pool, signed report files by license, scarce licenses used last, refusals that count only suitable seats, REST borrows that only their own credential returns, user names without outer spaces, named users whose idle machines give way, units only from a program's pinned vendor and with a proof, and seats for running and paused programs before new ones after a restore",
+    ),
+    (
+        Level::SEVEN,
+        "a grant freeze that waits for the applications to reach the restored cluster, precedence for earlier programs for a day after a restore, and one log entry for an operator's change and its record",
     ),
 ];
 
@@ -107,6 +111,7 @@ impl Command {
             | Self::RemoveNamedUser(_)
             | Self::Device(_)
             | Self::RecordAction(_) => Level::TWO,
+            Self::RecordChange(_) | Self::NoteRequest(_) => Level::SEVEN,
         }
     }
 
@@ -287,6 +292,12 @@ impl Ledger {
             self.begin_scarcity_order(entry);
             self.reevaluate_policy(entry);
         }
+        self.record_level_change(
+            &raise.by,
+            "raise-level",
+            format!("level {level}, target {asked}"),
+            entry,
+        );
         Ok(())
     }
 

@@ -24,7 +24,7 @@
 //! - The *grant freeze* is the period without new grants after a restore.
 
 pub(crate) mod accounting;
-mod admission;
+pub(crate) mod admission;
 mod alternatives;
 pub(crate) mod charge;
 pub(crate) mod checkout;

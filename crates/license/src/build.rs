@@ -32,6 +32,9 @@ impl Level {
     /// Level 6.
     pub const SIX: Self = Self(NonZeroU16::MIN.saturating_add(5));
 
+    /// Level 7.
+    pub const SEVEN: Self = Self(NonZeroU16::MIN.saturating_add(6));
+
     /// A value above every real level. It selects all the rules that this build knows.
     pub(crate) const ANY: Self = Self(NonZeroU16::MAX);
 

@@ -228,6 +228,9 @@ impl<'a> Lease<'a> {
             return Err(lost(&seat.grant().product, &seat.standing()));
         }
         let was_revoked = self.seats.iter().any(status::is_revoked);
+        // A restore gives no precedence to a job whose seat the operator has revoked.
+        let tokens = self.seats.iter().filter(|_| !was_revoked).map(|it| it.current_grant().token);
+        self.wish.former_token = tokens.filter(|token| *token > 0).min().unwrap_or(0);
         let read: Vec<_> =
             self.seats.iter().filter(|_| keeps_features).map(|it| it.grant().clone()).collect();
         self.wish.in_use = read.iter().map(|it| (it.product.clone(), it.feature_map)).collect();

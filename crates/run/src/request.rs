@@ -77,6 +77,9 @@ pub struct Wish {
     /// Present if the request is for a paused job.
     #[arg(skip)]
     pub(crate) waiting: Option<Arc<Waiting>>,
+    /// The lowest fencing token of that job's last leases.
+    #[arg(skip)]
+    pub(crate) former_token: u64,
 }
 
 impl Wish {
@@ -191,7 +194,7 @@ async fn request(
         .on_place(move |place| show_place(console, place));
     request = wish.alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
     if let Some(waiting) = wish.waiting.clone() {
-        request = request.paused(move |is_frozen| waiting.queued(is_frozen));
+        request = request.paused(wish.former_token, move |is_frozen| waiting.queued(is_frozen));
     }
     if let Some(id) = name.id {
         request = request.id(id);

@@ -1,24 +1,32 @@
 //! Records who changed what: each successful operator call in [`CHANGES`] adds a history record.
 //!
-//! The record is a log entry of its own, committed after the change and before the reply. Only
-//! `TransferLeader` is recorded before it runs, and therefore even if it fails.
+//! From level 7, the record is in the log entry of its change, so a leader failure keeps both or
+//! neither. Below, it is an entry of its own, committed after the change and before the reply.
+//! `TransferLeader` has no entry. It is recorded before it runs, and therefore even if it fails.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http_body_util::BodyExt as _;
-use ledger::command::{Action, Command};
+use ledger::Ledger;
+use ledger::command::{AccessChange, Action, Command};
 use ledger::level::Level;
+use license::package::Package;
+use license::reset::ClockReset;
 use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::cluster::trust;
 use super::json::DESCRIPTORS;
 use super::roles::Call;
 use crate::net::identity::Caller;
-use crate::raft::service::Service;
+use crate::raft::service::{RECORDER, Recorder, Service};
 
 const PERSON_BYTES_MAX: usize = 128;
 
@@ -95,7 +103,18 @@ pub(super) async fn record_change(
             record(&service, Action { detail: detail(fields, &[arguments]), ..action }).await;
             return Some(response.await);
         }
-        let (head, body) = response.await.into_parts();
+        let is_in_entry = Arc::new(AtomicBool::new(false));
+        let recorder = recorder(action.clone(), fields, arguments.clone(), is_in_entry.clone());
+        let was_below_seven = service.peek(Ledger::level) < Level::SEVEN;
+        let (head, body) = RECORDER.scope(recorder, response).await.into_parts();
+        // The ledger itself records a raise or a restore that ends at level 7.
+        let sets_level = ["Upgrade", "FinishRestore"].contains(&call.name);
+        if !was_below_seven
+            || is_in_entry.load(Ordering::Relaxed)
+            || (sets_level && service.peek(Ledger::level) >= Level::SEVEN)
+        {
+            return Some(Response::from_parts(head, body));
+        }
         if Status::from_header_map(&head.headers).is_some() {
             return Some(Response::from_parts(head, body));
         }
@@ -112,6 +131,56 @@ pub(super) async fn record_change(
     });
     let lost = || Status::unknown("the call ended without a reply").into_http();
     recorded.await.ok().flatten().unwrap_or_else(lost)
+}
+
+/// Returns the recorder of one call. It sets `is_used` when it gives a command a record.
+fn recorder(
+    action: Action,
+    fields: &'static [&str],
+    arguments: Value,
+    is_used: Arc<AtomicBool>,
+) -> Recorder {
+    Box::new(move |ledger, command| {
+        let level = if let Command::Genesis(it) = command { it.level } else { ledger.level() };
+        let results = (level >= Level::SEVEN).then(|| results(ledger, command))??;
+        is_used.store(true, Ordering::Relaxed);
+        Some(Action { detail: detail(fields, &[results, arguments.clone()]), ..action.clone() })
+    })
+}
+
+/// Returns the recorded fields that the reply will have if `command` succeeds, where they differ
+/// from the request's. Returns `None` for a command that gets no record.
+fn results(ledger: &Ledger, command: &Command) -> Option<Value> {
+    Some(match command {
+        // The call's record goes with another of its commands, or the ledger writes it.
+        Command::PolicyPart(_) | Command::FinishReplacement(_) | Command::RaiseLevel(_) => {
+            return None;
+        }
+        Command::ApplyPolicy(it) => json!({ "revision": it.expected_revision.saturating_add(1) }),
+        Command::Install(it) => {
+            let package = Package::decode(&it.package).ok()?;
+            let terms = package.claimed_terms();
+            json!({ "license": terms.license.to_string(), "serial": terms.serial.0 })
+        }
+        Command::ResetClock(it) => {
+            json!({ "firm": ClockReset::decode(&it.reset).ok()?.claimed_certificate().firm().0 })
+        }
+        Command::SetRetention(it) => {
+            json!({ "days": it.retention.days(), "mebibytes": it.retention.mebibytes() })
+        }
+        Command::RevokeCertificate(it) => {
+            let (subject, fingerprint) = (it.subject.to_string(), hex::encode(it.fingerprint));
+            json!({ "revoked": { "subject": subject, "fingerprint": fingerprint } })
+        }
+        Command::Trust(it) => {
+            let (kind, digest) = trust::kind_and_digest(&it.anchor);
+            json!({ "kind": kind, "digest": digest })
+        }
+        Command::Access(it) if **it == AccessChange::EndFreeze => {
+            json!({ "leftMs": ledger.quiet_until().map_or(0, |it| it.millis_since(ledger.clock())) })
+        }
+        _ => Value::Null,
+    })
 }
 
 /// Returns the unverified name of the person on whose behalf the caller acts.

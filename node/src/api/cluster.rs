@@ -14,7 +14,7 @@ pub(super) mod policy;
 pub(super) mod recovery;
 mod reports;
 mod show;
-mod trust;
+pub(super) mod trust;
 mod upgrade;
 mod v2;
 

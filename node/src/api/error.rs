@@ -86,6 +86,12 @@ pub(super) fn cause(
         {
             return Some(Cause::TrialEnded.tag(refusal));
         }
+        Refusal::Restored { .. } if service.peek(ledger::Ledger::awaits_balancers) => {
+            return Some(format!(
+                "{refusal}. No application has come through a balancer yet; start the balancers, \
+                 or run `trine cluster end-freeze`"
+            ));
+        }
         Refusal::LicenseExpired { license, .. } => *license,
         Refusal::LicenseGone { .. } => service.peek(|ledger| ledger.grant(lease?))?.0.license,
         _ => return None,

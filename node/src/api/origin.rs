@@ -7,7 +7,7 @@
 
 use std::net::IpAddr;
 
-use ledger::command::Requester;
+use ledger::command::{Requester, Route};
 use ledger::name::Name;
 use rest::idle::Activity;
 use tonic::Status;
@@ -25,6 +25,7 @@ pub(super) struct Origin {
     pub(super) caller: Caller,
     /// The client's address. It comes from the PROXY header if the call came through a balancer.
     pub(super) address: Option<IpAddr>,
+    pub(super) route: Route,
     pub(super) permit: Option<Place>,
     pub(super) connection: Activity,
 }
@@ -35,6 +36,7 @@ impl ErrorMapper {
         Ok(Origin {
             caller: caller.ok_or_else(|| self.to_status(error::no_caller(&NoCaller::Nobody)))?,
             address: extensions.get::<Peer>().map(|peer| peer.address),
+            route: extensions.get::<Route>().copied().unwrap_or(Route::Usual),
             permit: extensions.get::<Place>().cloned(),
             connection: extensions
                 .get::<LongCallState>()

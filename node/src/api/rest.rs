@@ -53,7 +53,7 @@ impl Backend for Rest {
             may_extend,
             ..Default::default()
         };
-        let reply = self.seats.renew(self.origin(context)?.caller, request).await;
+        let reply = self.seats.renew(self.origin(context)?, request).await;
         let v2::RenewReply { reply, proof, details } = reply.map_err(problem)?;
         let (reply, details) = (reply.unwrap_or_default(), details.as_ref());
         Ok(Renewal {

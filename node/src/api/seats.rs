@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::command::{
-    Command, ExtendBorrow, LeaseId, LogId, Outcome, RenewIdle, Reply, Token, Unlock,
+    Command, ExtendBorrow, LeaseId, LogId, Outcome, RenewIdle, Reply, Route, Token, Unlock,
 };
 use ledger::level::Level;
 use ledger::time::Ttl;
@@ -21,6 +21,7 @@ use wire::{v1, v2};
 pub(super) use self::holders::visible_holders;
 use self::request::required;
 use super::error::{self, ApiError};
+use super::origin::Origin;
 use super::{ErrorMapper, convert};
 use crate::licensing::prover::{Challenge, Decided, Prover};
 use crate::licensing::witness::STAMP_AGE_MILLIS_MAX;
@@ -49,11 +50,14 @@ impl Seats {
 
     pub(super) async fn renew(
         &self,
-        caller: Caller,
+        Origin { caller, route, .. }: Origin,
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
         let (reply, decided) = self.submit_renewal(caller, request).await?;
+        if self.service.peek(|ledger| ledger.awaits_request(route)) {
+            self.note_request(route).await;
+        }
         let prove = |stamp_ms| self.prove(Decided { stamp_ms, ..decided }, nonce);
         let proof = self.with_recent_stamp(decided.stamp_ms, prove).await?;
         let query = || self.service.peek(|ledger| details(ledger, decided.lease));
@@ -140,6 +144,14 @@ impl Seats {
         let (index, stamp_ms, deadline_ms) = (reply.log_id.index, reply.stamp.0, deadline.0);
         let renewal = v1::RenewReply { envelope: envelope(&reply), deadline_ms };
         Ok((renewal, Decided { lease, named, index, stamp_ms, deadline_ms }))
+    }
+
+    /// Tells a restored ledger that applications reach it. After a failure, the next request does.
+    async fn note_request(&self, route: Route) {
+        // Boxed, so that ordinary calls do not carry its state.
+        if let Err(why) = Box::pin(self.service.submit(Command::NoteRequest(route))).await {
+            tracing::debug!(%why, "the first request after the restore was not noted");
+        }
     }
 
     /// Returns the time until the next batch of background renewals. They are submitted together,

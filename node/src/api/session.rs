@@ -27,6 +27,7 @@ pub(super) type Replies<R> = Pin<Box<dyn Stream<Item = Result<R, Status>> + Send
 struct Session {
     seats: Seats,
     address: Option<IpAddr>,
+    route: ledger::command::Route,
     session_auth: SessionAuth,
     activity: Activity,
 }
@@ -54,9 +55,9 @@ where
     let session_permit = connection.begin_session().ok_or_else(too_many_sessions)?;
     let shutting_down = connection.shutting_down();
     let (replies, mut receiver) = mpsc::channel(session_auth.concurrent_calls_max());
-    let address = errors.origin(extensions)?.address;
+    let Origin { address, route, .. } = errors.origin(extensions)?;
     let activity = connection.activity.clone();
-    let session = Session { seats, address, session_auth: session_auth.clone(), activity };
+    let session = Session { seats, address, route, session_auth: session_auth.clone(), activity };
     // A separate task is needed, because the reply stream is not polled while the client does not
     // read.
     let served =
@@ -120,7 +121,7 @@ impl Session {
     }
 
     async fn answer(&self, call: Option<Call>) -> Result<Answer, Status> {
-        let Self { seats, address, session_auth, activity } = self;
+        let Self { seats, address, route, session_auth, activity } = self;
         let _open = activity.begin_call();
         let no_call = || seats.errors.to_status(error::invalid("the request names no call"));
         let call = call.ok_or_else(no_call)?;
@@ -129,6 +130,7 @@ impl Session {
         let origin = Origin {
             caller,
             address: *address,
+            route: *route,
             permit: Some(permit.clone()),
             connection: activity.clone(),
         };
@@ -159,7 +161,7 @@ async fn dispatch(seats: &Seats, origin: Origin, call: Call) -> Result<Answer, S
     Ok(match call {
         Call::Clock(_) => Answer::Clock(seats.clock(&origin.caller)),
         Call::Acquire(call) => Answer::Acquire(seats.acquire(origin, call.into()).await?.into()),
-        Call::Renew(call) => Answer::Renew(seats.renew(origin.caller, call).await?),
+        Call::Renew(call) => Answer::Renew(seats.renew(origin, call).await?),
         Call::Release(call) => Answer::Release(seats.release(origin.caller, &call).await?),
         Call::Cancel(call) => Answer::Cancel(seats.cancel(origin.caller, &call).await?),
         Call::Unlock(call) => Answer::Release(seats.unlock(origin.caller, call).await?),

@@ -201,7 +201,7 @@ async fn serve_connection(
     bounds: Bounds,
     mut closing: Closing,
 ) {
-    let from_proxy = connection.from_proxy;
+    let (from_proxy, route) = (connection.from_proxy, connection.route);
     let (stream, peer, mut slot) = connection.into_parts();
     let address = peer.address;
     let is_removed_node = slot.as_ref().is_some_and(Slot::is_removed_node);
@@ -221,6 +221,7 @@ async fn serve_connection(
     let stream = TokioIo::new(CountingStream::new(stream, read.clone()));
     let service = hyper::service::service_fn(move |mut request: Request<_>| {
         request.extensions_mut().insert(peer.clone());
+        request.extensions_mut().insert(route);
         if let Some(from_proxy) = from_proxy {
             request.extensions_mut().insert(from_proxy);
         }

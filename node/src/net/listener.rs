@@ -16,6 +16,7 @@ use std::io;
 
 pub use announced::Announced;
 use futures_util::future::BoxFuture;
+use ledger::command::Route;
 pub use plain::PlainIncoming;
 pub use proxy_protocol as proxy;
 pub use slots::Slots;
@@ -58,6 +59,7 @@ pub struct Connection {
     /// The address and identity of the remote end.
     pub peer: Peer,
     pub(crate) from_proxy: Option<FromProxy>,
+    pub(crate) route: Route,
     /// Counts the connection against the limits until it is dropped.
     slot: Option<Slot>,
 }
@@ -65,11 +67,17 @@ pub struct Connection {
 impl Connection {
     /// Creates a connection that counts against no limit, such as a simulated or in-process one.
     pub fn new(stream: impl Stream, peer: Peer) -> Self {
-        Self { stream: Box::new(stream), peer, from_proxy: None, slot: None }
+        Self { stream: Box::new(stream), peer, from_proxy: None, route: Route::Usual, slot: None }
     }
 
     fn counted(stream: impl Stream, peer: Peer, slot: Slot) -> Self {
-        Self { stream: Box::new(stream), peer, from_proxy: None, slot: Some(slot) }
+        Self {
+            stream: Box::new(stream),
+            peer,
+            from_proxy: None,
+            route: Route::Usual,
+            slot: Some(slot),
+        }
     }
 
     /// Returns the stream, the peer and the slot. Keep the slot until the stream ends.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{AcquireOption, Batch, Command, LaterCommand, Reply, Restore};
+use ledger::command::{AcquireOption, Action, Batch, Command, LaterCommand, Reply, Restore};
 use ledger::time::{ClusterTime, Stamp};
 use license::product::NodeId;
 use openraft::async_runtime::WatchReceiver as _;
@@ -44,7 +44,7 @@ const BATCH_COMMANDS_TARGET: usize = 1_024;
 const BATCH_BYTES_TARGET: usize = 256 << 10;
 
 // The proposer must never build a batch that the ledger would refuse as too large.
-const _: () = assert!(BATCH_COMMANDS_TARGET <= ledger::limits::BATCH_COMMANDS_MAX);
+const _: () = assert!(BATCH_COMMANDS_TARGET < ledger::limits::BATCH_COMMANDS_MAX);
 const _: () = assert!(2 * BATCH_BYTES_TARGET <= ledger::limits::BATCH_BYTES_MAX);
 
 /// The longest time between two logged stamps while the ledger has a deadline, such as a lease's.
@@ -64,6 +64,8 @@ const SLOW_BATCH_GAP: Duration = Duration::from_millis(150);
 /// A command, and the channel for its result.
 pub(crate) struct Submission {
     pub(crate) command: Command,
+    /// The record of an operator's command, which goes into the same batch.
+    pub(crate) record: Option<Box<Action>>,
     /// Whether the command can wait for the next batch, or for the first tick after [`LAZY_WAIT`].
     pub(crate) lazy: bool,
     pub(crate) arrived: Instant,
@@ -408,6 +410,11 @@ impl Proposer {
             eager_count += usize::from(!submission.lazy);
             commands.push(submission.command);
             answers.push(submission.answer);
+            if let Some(record) = submission.record {
+                commands.push(Command::RecordChange(*record));
+                // Nobody waits for the record's reply.
+                answers.push(oneshot::channel().0);
+            }
         }
         if self.waiting() > 0 {
             self.last_full_batch = Some(self.last_stamp);

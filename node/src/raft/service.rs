@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{Command, LeaseId, LogId, Outcome, Refusal, Reply};
+use ledger::command::{Action, Command, LeaseId, LogId, Outcome, Refusal, Reply};
 use ledger::level::Level;
 use ledger::time::ClusterTime;
 use license::container::{NodeTerm, SignedHeartbeat};
@@ -47,6 +47,14 @@ const REPLY_MARGIN: Duration = Duration::from_millis(100);
 
 /// The retry interval while no leader accepts a command.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Returns the record to commit together with a command, if it needs one.
+pub(crate) type Recorder = Box<dyn Fn(&Ledger, &Command) -> Option<Action> + Send + Sync>;
+
+tokio::task_local! {
+    /// Set while a task runs an operator's call. It sees every command that the task proposes.
+    pub(crate) static RECORDER: Recorder;
+}
 
 /// The point in the log that a read reflects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -222,7 +230,9 @@ impl Service {
         deadline: Instant,
     ) -> Result<Reply, NotAnswered> {
         let (answer, answered) = oneshot::channel();
-        let submission = Submission { command, lazy, arrived: Instant::now(), answer };
+        let record = RECORDER.try_with(|record| self.peek(|ledger| record(ledger, &command)));
+        let record = record.ok().flatten().map(Box::new);
+        let submission = Submission { command, record, lazy, arrived: Instant::now(), answer };
         self.inner.queue.try_send(submission).map_err(|full| match full {
             mpsc::error::TrySendError::Full(_) => NotAnswered::Overloaded,
             mpsc::error::TrySendError::Closed(_) => NotAnswered::Draining,

@@ -133,6 +133,8 @@ impl Cluster {
                 }
                 AcquireOption::Reclaim => options.rank = Rank::Running,
                 AcquireOption::Paused => options.rank = Rank::Paused,
+                AcquireOption::FormerToken(token) => options.former_token = Some(token.0),
+                AcquireOption::Start => options.is_start = true,
                 AcquireOption::Project(_) => {}
                 // Only the simulator's real host sends a host fingerprint, always with one name.
                 AcquireOption::Machine(_) => {}
@@ -252,6 +254,7 @@ impl Cluster {
             | Command::RevokeToken(_)
             | Command::RevokeCertificate(_)
             | Command::RecordAction(_)
+            | Command::RecordChange(_)
             | Command::RecordPortal(_)
             | Command::SetRetention(_)
             | Command::Trust(_)

@@ -53,8 +53,8 @@ const PARTS_AT_ONCE: usize = 8;
 /// The cluster keeps its identity and starts a new epoch. Licenses, holders, queues and
 /// bearer tokens return to their state in the backup. Seats granted after the backup
 /// may still be in use, so each product's grants are frozen for as long as its longest recent
-/// lease. An older backup freezes all products for the site's longest lease, or for 24h if it does
-/// not record that. Running programs keep their seats, and paused ones go before new ones.
+/// lease or minimum TTL, and until a minute after applications first reach the cluster. Running
+/// programs keep their seats, and paused ones go before new ones.
 /// Without --quiet, you are asked to confirm. `trine cluster end-freeze` ends the freeze.
 ///
 /// Never restore a single node of a running cluster; use `trine cluster replace`.
@@ -105,7 +105,7 @@ pub(crate) struct Restore {
     #[arg(long)]
     pub(crate) rehearse: bool,
     /// Freeze all grants for this long; less than the longest lease in use can grant a seat twice
-    /// [default: each product's longest recent lease]
+    /// [default: each product's longest recent lease or minimum TTL]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     quiet: Option<Duration>,
     /// Accept the default grant freeze without confirmation
@@ -212,7 +212,8 @@ impl Restore {
         };
         let afterwards = |failure: Failure| failure.after("the cluster is restored");
         let mut freeze_ms = Freezes::default();
-        if self.quiet.is_none() && !self.rehearse && backup.ledger.level() >= Level::SIX {
+        if self.quiet.is_none() && !self.rehearse && !backup.ledger.shorter_freezes_ms().is_empty()
+        {
             let narrowed = connection.operator().narrow_freeze().await;
             narrowed.map_err(|error| {
                 afterwards(connection.failed(&error)).next("run the same command again")

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use wire::seats::{HOLD_OPEN_MS_MAX, NOT_AFTER_AHEAD_MS};
+use wire::seats::{HOLD_OPEN_MS_MAX, NOT_AFTER_AHEAD_MS, SeatRequest};
 use wire::v1;
 
 use crate::types::clock::Moment;
@@ -24,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const HOLD_OPEN_MIN: Duration = Duration::from_millis(100);
 /// The number of refusals for a wrong estimate of cluster time at which the acquire fails.
 const TIME_REFUSALS_MAX: u32 = 3;
+/// The longest time for which a server may queue a start beyond its wait.
+const START_WAIT_MAX: Duration = Duration::from_secs(90);
 /// The first pause while a cluster is being restored. It doubles up to the maximum, because
 /// reissuing the licenses can take hours.
 const RESTORE_PAUSE: Duration = Duration::from_secs(1);
@@ -133,6 +135,20 @@ impl Attempts {
     /// Records a send that the node may hold open for `held_open`.
     pub fn sending(&mut self, now: Moment, held_open: Duration) {
         (self.current.sent, self.current.held_open) = (now, held_open);
+    }
+
+    /// Prolongs the wait if the server has queued a start beyond it, until a grant freeze ends.
+    pub fn follow_longer_wait(
+        &mut self,
+        request: &SeatRequest,
+        queued: &v1::Queued,
+        stamp_ms: u64,
+        now: Moment,
+    ) {
+        if self.current.place.is_none() && queued.wait_until_ms > request.wait_until_ms {
+            let left = Duration::from_millis(queued.wait_until_ms.saturating_sub(stamp_ms));
+            self.end = self.end.max(now + left.min(START_WAIT_MAX) + POLL_INTERVAL);
+        }
     }
 
     /// Records a reply with a queue position. If this succeeds, the caller must poll again.

@@ -55,6 +55,7 @@ impl Acquisition<'_> {
                 return Ok(Granted { reply, sent, proofs });
             };
             let before = attempts.place();
+            attempts.follow_longer_wait(request, queued, reply.envelope.stamp_ms, rpc.now());
             let may_keep_waiting = attempts.queued(queued, reply.envelope.stamp_ms, rpc.now());
             let moved = attempts.place().filter(|place| before != Some(*place));
             if let Some((callback, place)) = self.params.on_place.as_ref().zip(moved) {

@@ -1,12 +1,15 @@
 //! The grant freeze after a restore, which lasts until the leases that the backup lacks have ended.
 //!
 //! From level 5, the holders of such leases may take new ones during the freeze, and an operator
-//! can end it. From level 6, each product can have a freeze of its own length.
+//! can end it. From level 6, each product can have a freeze of its own length. From level
+//! 7, the freeze also lasts until those holders have had time to return: see [`precedence`].
 
 mod length;
+mod precedence;
 
 use license::product::ProductName;
 
+pub(crate) use self::length::FreezeLengths;
 use crate::command::Refusal;
 use crate::ledger::{Entry, Ledger};
 use crate::seats::requests::{Lease, WantedSeats};
@@ -16,7 +19,7 @@ use crate::time::ClusterTime;
 impl Ledger {
     /// Returns when the grant freeze ends for the last product, or `None` if there is no freeze.
     pub fn quiet_until(&self) -> Option<ClusterTime> {
-        let until = self.state.scalars.restored.as_ref()?.quiet_until;
+        let until = self.state.scalars.restored.as_ref()?.quiet_until.max(self.opening());
         (self.clock() < until).then_some(until)
     }
 
@@ -28,7 +31,14 @@ impl Ledger {
     /// Returns the end of a product's freeze, which may have passed. Returns `None` once no product
     /// is frozen.
     fn freeze_end(&self, product: &ProductName) -> Option<ClusterTime> {
-        let (last, tagged) = (self.quiet_until()?, &self.state.tagged);
+        self.quiet_until()?;
+        Some(self.lost_leases_end(product)?.max(self.opening()))
+    }
+
+    /// Returns when the leases of a product that the backup lacks must have ended.
+    fn lost_leases_end(&self, product: &ProductName) -> Option<ClusterTime> {
+        let (last, tagged) =
+            (self.state.scalars.restored.as_ref()?.quiet_until, &self.state.tagged);
         if tagged.freeze_narrowed.len() == 0 {
             return Some(last);
         }
@@ -61,6 +71,7 @@ impl Ledger {
         let now = self.clock();
         if let Some(restored) = &mut self.state.scalars.restored {
             restored.quiet_until = restored.quiet_until.min(now);
+            self.state.tagged.opening = Default::default();
             self.mark_all_queues(entry);
         }
     }
@@ -76,7 +87,7 @@ impl Ledger {
 
     /// Marks for a recheck the queues whose freeze has ended while other products are still frozen,
     /// and all queues if a suspension of grants has just ended. Once no product is frozen, it only
-    /// drops the per-product ends. `since` and `was_withheld` are the time and the `withheld` flag
+    /// drops the rows of the freeze. `since` and `was_withheld` are the time and the `withheld` flag
     /// of the previous entry.
     pub(crate) fn mark_unfrozen_queues(
         &mut self,
@@ -85,7 +96,7 @@ impl Ledger {
         entry: &mut Entry,
     ) {
         if self.quiet_until().is_none() {
-            return self.state.forget_product_freezes();
+            return self.state.forget_freeze();
         }
         let has_ended = |end| since < end && end <= self.clock();
         for product in &self.index.queued {
@@ -99,7 +110,10 @@ impl Ledger {
 }
 
 impl State {
-    pub(crate) fn forget_product_freezes(&mut self) {
+    pub(crate) fn forget_freeze(&mut self) {
+        if self.tagged.opening.len() > 0 {
+            self.tagged.opening = Default::default();
+        }
         if self.tagged.product_freezes.len() > 0 {
             self.tagged.product_freezes = Default::default();
             self.tagged.freeze_narrowed = Default::default();

@@ -7,6 +7,7 @@
 use license::product::NodeId;
 use sha2::{Digest, Sha256};
 
+use crate::cluster::freeze::FreezeLengths;
 use crate::cluster::member::common_activation_id;
 use crate::cluster::membership::{Departure, Retired, Superseded, ca_digest};
 use crate::command::{
@@ -100,6 +101,7 @@ impl Ledger {
         }
         match self.decode_backup(&plan) {
             Ok(backup) => {
+                let by = plan.by.clone();
                 self.adopt(backup, plan);
                 entry.switch_epoch(&self.state);
                 let supplied = self.state.tagged.history_supplied.remove(&());
@@ -108,6 +110,7 @@ impl Ledger {
                 for (page, part) in parts.iter().flat_map(|parts| parts.iter()) {
                     self.state.history_parts.insert(*page, part.clone());
                 }
+                self.record_level_change(&by, "restore", String::new(), entry);
                 Ok(())
             }
             Err(refusal) => {
@@ -184,8 +187,8 @@ impl Ledger {
     /// It resets the epoch, the members, the proofs of possession and the term signatures. The
     /// nodes are new processes, perhaps with new containers, and must prove their shares again.
     fn adopt(&mut self, backup: Self, plan: RestorePlan) {
-        let mut shorter = backup.shorter_freezes_ms();
-        if !shorter.is_empty() && plan.quiet_ms != backup.default_freeze_ms() {
+        let FreezeLengths { longest_ms, mut shorter } = backup.freeze_lengths(backup.level());
+        if plan.quiet_ms != longest_ms {
             // The operator has chosen a length, which applies to every product.
             shorter.clear();
         }
@@ -207,7 +210,8 @@ impl Ledger {
             from: scalars.clock,
             quiet_until: scalars.clock.plus_millis(plan.quiet_ms),
         });
-        state.forget_product_freezes();
+        state.forget_freeze();
+        state.await_applications(plan.quiet_ms);
         for (product, freeze_ms) in shorter {
             state
                 .tagged

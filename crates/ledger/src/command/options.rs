@@ -58,6 +58,12 @@ pub enum AcquireOption {
     /// The caller is a program that has lost its seat and is paused. If it queues during the grant
     /// freeze, it goes before all new programs (level 6). A retry may change it.
     Paused,
+    /// The fencing token of the caller's last lease. If that is from before a restore, `Reclaim`
+    /// and `Paused` also count after the grant freeze (level 7). A retry may change it.
+    FormerToken(Token),
+    /// The caller is starting a program. If the freeze lasts only to let earlier programs return,
+    /// the request is queued until it ends, even beyond its wait (level 7). A retry may change it.
+    Start,
 }
 
 /// The user and machine behind a request, as the node that received it determined them.
@@ -111,7 +117,16 @@ impl AcquireOption {
             Self::Reclaim => (9, Level::FIVE),
             Self::Machine(_) => (10, Level::FIVE),
             Self::Paused => (11, Level::SIX),
+            Self::FormerToken(_) => (12, Level::SEVEN),
+            Self::Start => (13, Level::SEVEN),
         }
+    }
+
+    /// Returns whether the option only concerns a restore, and the cluster's `level` lacks it. The
+    /// request is then valid without it.
+    pub fn is_ignored_at(&self, level: Level) -> bool {
+        matches!(self, Self::Reclaim | Self::Paused | Self::FormerToken(_) | Self::Start)
+            && level < self.kind().1
     }
 }
 

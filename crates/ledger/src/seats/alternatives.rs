@@ -10,6 +10,7 @@ use crate::ledger::{Entry, Ledger};
 use crate::name::Subject;
 use crate::seats::admission::{Admitted, Blocked, Line};
 use crate::seats::charge::Sharing;
+use crate::seats::pool::Rank;
 use crate::seats::requests::{RequestState, Waiting, WantedSeats};
 use crate::seats::serve::is_rule_refusal;
 
@@ -21,16 +22,16 @@ impl WantedSeats {
 
 impl Ledger {
     /// Admits the first alternative that fits, and leaves only that one in `lines`. If none fits,
-    /// it leaves those that are worth waiting for. See [`Self::admit_new_request`] for `reclaims`.
+    /// it leaves those that are worth waiting for.
     pub(crate) fn admit_first(
         &mut self,
         subject: &Subject,
         lines: &mut Vec<Line>,
-        reclaims: bool,
+        rank: Rank,
     ) -> Result<Vec<Admitted>, Blocked> {
         let (id, mut refused) = (lines[0].id, Vec::new());
         for line in std::mem::take(lines) {
-            match self.admit_new_request(subject, slice::from_ref(&line), reclaims) {
+            match self.admit_new_request(subject, slice::from_ref(&line), rank) {
                 Ok(admitted) => {
                     lines.push(Line { id, ..line });
                     return Ok(admitted);

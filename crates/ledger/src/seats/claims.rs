@@ -12,10 +12,11 @@ use license::product::{LicenseId, ProductName};
 
 use crate::command::{LeaseId, Refusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{CLAIMANTS_MAX, CLAIMED_PRODUCTS_MAX};
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
-use crate::seats::pool::{Pool, Turn};
+use crate::seats::pool::{Pool, Rank, Turn};
 use crate::seats::requests::RequestState;
 use crate::time::ClusterTime;
 
@@ -215,10 +216,15 @@ impl Ledger {
         let request = self.state.requests.get(&id)?;
         let RequestState::Waiting(waiting) = &request.state else { return None };
         let is_frozen = |product| self.is_frozen_for(product, waiting.turn());
+        let is_survivor = self.level() >= Level::SEVEN && waiting.rank != Rank::Newcomer;
         for other in waiting.wanted.checkout().group.iter().filter(|other| **other != id) {
             let other = self.state.demand(*other)?;
-            // The freeze of another product must not block this one.
-            if is_frozen(&other.wanted.product) && !is_frozen(&waiting.wanted.product) {
+            // The freeze of another product must not block this one, except to keep a survivor's
+            // seats.
+            if !is_survivor
+                && is_frozen(&other.wanted.product)
+                && !is_frozen(&waiting.wanted.product)
+            {
                 return None;
             }
             self.need(other, waiting.wait_until, false)?;

@@ -54,12 +54,11 @@ impl Ledger {
             state: RequestState::Open,
         };
         let rank = self.rank(&lines, options);
-        let reclaims = rank == Rank::Running;
         let admitted = self.check_subject_capacity(&body.subject, &lines).and_then(|()| {
             if are_alternatives(&lines) {
-                self.admit_first(&body.subject, &mut lines, reclaims)
+                self.admit_first(&body.subject, &mut lines, rank)
             } else {
-                self.admit_new_request(&body.subject, &lines, reclaims)
+                self.admit_new_request(&body.subject, &lines, rank)
             }
         });
         self.note_features(&lines, admitted.as_ref().err(), entry);
@@ -74,9 +73,8 @@ impl Ledger {
             }
             Err(blocked) => blocked,
         };
-        if let Some(until) =
-            body.wait_until.filter(|until| blocked.may_wait && *until > self.clock())
-        {
+        let wait_until = body.wait_until.max(self.wait_for_opening(&lines, options));
+        if let Some(until) = wait_until.filter(|until| blocked.may_wait && *until > self.clock()) {
             let rank = if self.level() >= Level::SIX { rank } else { Rank::Newcomer };
             match self.check_queues(&lines) {
                 Ok(()) => return Ok(self.enqueue(&open, lines, until, rank)),
@@ -96,22 +94,6 @@ impl Ledger {
             self.put(body.lease, Request { state, ..open });
         }
         Err(refusal)
-    }
-
-    /// Returns a request's rank. `Reclaim` and `Paused` count only if the grant freeze blocks it.
-    fn rank(&self, lines: &[Line], options: &[AcquireOption]) -> Rank {
-        let is_frozen = |line: &Line| self.frozen_until(&line.wanted.product).is_some();
-        let is_blocked = match are_alternatives(lines) {
-            true => lines.iter().all(is_frozen),
-            false => lines.iter().any(is_frozen),
-        };
-        if is_blocked && options.contains(&AcquireOption::Reclaim) {
-            Rank::Running
-        } else if is_blocked && options.contains(&AcquireOption::Paused) {
-            Rank::Paused
-        } else {
-            Rank::Newcomer
-        }
     }
 
     /// Returns the stored outcome of a request id, or `None` if the request must be evaluated.
@@ -177,18 +159,19 @@ impl Ledger {
         Ok(())
     }
 
-    /// Finds seats for a request that is not queued. With `reclaims`, the caller is still running
-    /// on a lease that a restore has lost, so it bypasses the queue and the grant freeze.
+    /// Finds seats for a request that is not queued. A program that is still running on a lease
+    /// that a restore has lost bypasses the queue and the grant freeze.
     pub(crate) fn admit_new_request(
         &mut self,
         subject: &Subject,
         lines: &[Line],
-        reclaims: bool,
+        rank: Rank,
     ) -> Result<Vec<Admitted>, Blocked> {
-        if reclaims {
+        if rank == Rank::Running {
             return self.admit(subject, lines, Turn::FIRST);
         }
-        match self.admit(subject, lines, Turn::of(&lines[0].wanted, u64::MAX)) {
+        let rank = if self.level() >= Level::SEVEN { rank } else { Rank::Newcomer };
+        match self.admit(subject, lines, Turn::of(&lines[0].wanted, u64::MAX).with_rank(rank)) {
             Err(blocked) if !blocked.may_wait => Err(blocked),
             admitted => {
                 let products = lines.iter().map(|line| &line.wanted);
@@ -576,7 +559,7 @@ impl Ledger {
 }
 
 /// Returns whether the request needs only one of its lines, and not all of them.
-fn are_alternatives(lines: &[Line]) -> bool {
+pub(crate) fn are_alternatives(lines: &[Line]) -> bool {
     lines.len() > 1 && lines[0].wanted.checkout().group.is_empty()
 }
 

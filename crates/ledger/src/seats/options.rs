@@ -20,8 +20,8 @@ const DEFAULT_KEY: [u8; 32] = [0; 32];
 
 /// Returns the digest of everything that a retry must repeat.
 ///
-/// It omits the requester, the release date, the features, `Reclaim`, `Paused` and the host
-/// fingerprint. Lower levels do not log those, and the level may rise between two attempts.
+/// It omits the requester, the release date, the features, the host fingerprint and the options for
+/// a restore. Lower levels do not log those, and the level may rise between two attempts.
 pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
     let is_compared = |option: &&AcquireOption| {
         !matches!(
@@ -33,6 +33,8 @@ pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
                 | AcquireOption::Reclaim
                 | AcquireOption::Machine(_)
                 | AcquireOption::Paused
+                | AcquireOption::FormerToken(_)
+                | AcquireOption::Start
         )
     };
     let compared: Vec<_> = options.iter().filter(is_compared).collect();
@@ -85,7 +87,11 @@ impl Ledger {
                 AcquireOption::Project(name) => project = Some(name),
                 AcquireOption::Alternatives(items) => more = items.as_slice(),
                 AcquireOption::Features(masks) => features = masks.as_slice(),
-                AcquireOption::Reclaim | AcquireOption::Machine(_) | AcquireOption::Paused => {}
+                AcquireOption::Reclaim
+                | AcquireOption::Machine(_)
+                | AcquireOption::Paused
+                | AcquireOption::FormerToken(_)
+                | AcquireOption::Start => {}
             }
         }
         let is_group = !first.group.is_empty();

@@ -61,8 +61,7 @@ pub(crate) struct Pool {
     turns_by_name: BTreeSet<(Name, Turn)>,
 }
 
-/// A request's queue precedence after a restore (level 6). Only a request that arrives during the
-/// grant freeze can have another rank than `Newcomer`.
+/// A request's queue precedence after a restore (level 6).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Rank {
     /// A program that still runs. It is served during the freeze.

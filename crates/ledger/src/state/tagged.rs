@@ -203,6 +203,9 @@ tables! {
     83, Level::SIX, anonymous_consumptions: LeaseId => ();
     /// How often each named user has recently replaced an idle machine with another.
     89, Level::SIX, device_changes: (LicenseId, Name) => Window;
+    /// During a grant freeze: the time before which no product opens, so that earlier programs can
+    /// return. It is the largest time until an application has reached the cluster.
+    90, Level::SEVEN, opening: () => ClusterTime;
 }
 
 #[cfg(test)]

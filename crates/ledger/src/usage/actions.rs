@@ -4,6 +4,7 @@ use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::ACTIONS_KEPT;
 use crate::name::Subject;
 use crate::usage::detail::Detail;
@@ -26,6 +27,21 @@ impl Ledger {
     /// the usage history.
     pub fn actions(&self) -> impl Iterator<Item = (Option<WallTime>, &Action)> {
         self.state.tagged.actions.iter().rev().map(|(_, (date, action))| (*date, action))
+    }
+
+    /// Records a raise or a restore that has ended at level 7 or above. Its entry cannot hold a
+    /// [`Command::RecordChange`](crate::command::Command), because it was written below that level.
+    pub(crate) fn record_level_change(
+        &mut self,
+        by: &Subject,
+        action: &str,
+        detail: String,
+        entry: &mut Entry,
+    ) {
+        if self.level() >= Level::SEVEN {
+            let action = Action { by: by.clone(), person: None, action: action.into(), detail };
+            self.record_action(&action, entry);
+        }
     }
 
     pub(crate) fn record_action(&mut self, body: &Action, entry: &mut Entry) {

@@ -6,14 +6,15 @@
 
 use crate::random_history::{
     IDS, LICENSES, Op, PRODUCTS, ROOTS, Step, TERMS, model_license, op, op_of_a_restore,
-    op_of_level_2, op_of_level_4, op_of_units, op_with_license_rules, root_digest, root_of,
-    signed_cache, sold_terms, step, terms_of,
+    op_of_level_2, op_of_level_4, op_of_level_7, op_of_units, op_with_license_rules, root_digest,
+    root_of, signed_cache, sold_terms, step, terms_of,
 };
 use crate::support::{ISSUED, World, audit, digest_of, subject, terms};
 use ledger::command::{
     AccessChange, Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Consume,
     ConsumePinned, ExtendBorrow, LaterCommand, LeaseId, LogId, Outcome, Refusal, Release, Renew,
-    Reply, Restore, RestoreFinish, Revoke, RotateRoot, Standing, Token, Unlock, WithdrawShare,
+    Reply, Restore, RestoreFinish, Revoke, RotateRoot, Route, Standing, Token, Unlock,
+    WithdrawShare,
 };
 use ledger::level::Level;
 use ledger::name::{HolderName, Subject};
@@ -198,6 +199,11 @@ impl Pair {
             let policy = self.apply_policy(*seats, named);
             return commands.extend(policy.into_iter().map(|command| (command, Said::Done)));
         }
+        if let Op::MinimumTtl { millis, is_for_cad } = *op {
+            let policy =
+                self.apply_minimum_ttl(millis, Vec::from_iter(is_for_cad.then_some("cad")));
+            return commands.extend(policy.into_iter().map(|command| (command, Said::Done)));
+        }
         if let Op::SignAll = op {
             for edition in 0..LICENSES.len() {
                 self.push_commands(&Op::Sign { edition, term: self.term }, commands);
@@ -254,12 +260,30 @@ impl Pair {
                 effect: model_effect,
             });
         }
+        self.install_policy(rules, &licenses, modeled)
+    }
+
+    fn apply_minimum_ttl(&mut self, millis: u64, products: Vec<&'static str>) -> Vec<Command> {
+        let mut rule = Rule { everyone: true, ..Rule::new(1, Effect::MinimumTtl(millis)) };
+        rule.products.extend(products.iter().map(|it| ProductName::parse(it).unwrap()));
+        let (licenses, versions, except) = Default::default();
+        let effect = paper::Effect::MinimumTtl(millis);
+        let modeled = paper::Rule { products, licenses, versions, members: None, except, effect };
+        self.install_policy(vec![rule], &RuleLicenses::new(), vec![modeled])
+    }
+
+    fn install_policy(
+        &mut self,
+        rules: Vec<Rule>,
+        licenses: &RuleLicenses,
+        modeled: Vec<paper::Rule>,
+    ) -> Vec<Command> {
         self.model.apply_policy(modeled);
         self.model.hand_on();
         self.policy_revision += 1;
         let source = format!("# {}", self.policy_revision);
         let policy = Policy { source, rules, ..Policy::default() };
-        policy.commands(&licenses, self.policy_revision - 1, &subject("ops"))
+        policy.commands(licenses, self.policy_revision - 1, &subject("ops"))
     }
 
     /// From level 3, turns the renewals in two of every three entries into borrow extensions.
@@ -298,6 +322,22 @@ impl Pair {
         match op {
             Op::Acquire { rank, .. } if *rank == Rank::Running || self.level >= Level::SIX => *rank,
             _ => Rank::Newcomer,
+        }
+    }
+
+    /// Returns the options of a request. From level 7, its id decides whether it is a start, and
+    /// whether it names a lease from before the restore, one from after it, or none.
+    fn options(&self, op: &Op) -> Options {
+        let (id, is_level_7) = (self.ask(op).id as usize, self.level >= Level::SEVEN);
+        let highest_earlier = ledger::limits::TOKENS_PER_EPOCH;
+        let tokens = [Some(1), Some(highest_earlier), Some(highest_earlier + 1), None, None];
+        Options {
+            features: features(op),
+            lock: self.extras(op).borrow.map(|_| digest_of(&KEY)),
+            rank: self.rank(op),
+            former_token: tokens[id % 5].filter(|_| is_level_7),
+            is_start: is_level_7 && id % 3 != 0,
+            ..Options::default()
         }
     }
 
@@ -351,7 +391,7 @@ impl Pair {
             |id: &u8, wrong: &bool| Token(self.model.token(u128::from(*id)) + u64::from(*wrong));
         match op {
             Op::Acquire { .. } | Op::Again { .. } => {
-                acquire(&self.ask(op), self.extras(op), features(op), self.rank(op))
+                acquire(&self.ask(op), self.extras(op), &self.options(op))
             }
             Op::Consume { id, product, units, ahead, roots } => {
                 let consume = Consume {
@@ -409,7 +449,9 @@ impl Pair {
             }),
             Op::NarrowFreeze => Command::later(LaterCommand::NarrowFreeze),
             Op::EndFreeze => Command::Access(AccessChange::EndFreeze.into()),
+            Op::NoteRequest(route) => Command::NoteRequest(*route),
             Op::SignAll
+            | Op::MinimumTtl { .. }
             | Op::Reserve(_)
             | Op::NameLicenses(..)
             | Op::Update { .. }
@@ -465,11 +507,7 @@ impl Pair {
             }
             (Op::Rotate, _) => Said::Done,
             (_, Command::Acquire(_) | Command::AcquireWith(_)) => {
-                let ask = self.ask(op);
-                let lock = self.extras(op).borrow.map(|_| digest_of(&KEY));
-                let (features, rank) = (features(op), self.rank(op));
-                let options = Options { features, lock, rank, ..Options::default() };
-                self.model.acquire(&ask, self.extras(op), options)
+                self.model.acquire(&self.ask(op), self.extras(op), self.options(op))
             }
             (_, Command::Renew(r) | Command::ExtendBorrow(ExtendBorrow { renew: r, .. }))
                 if r.hold_ended
@@ -479,6 +517,10 @@ impl Pair {
             }
             (Op::NarrowFreeze, _) => {
                 self.model.narrow_freeze();
+                Said::Done
+            }
+            (Op::NoteRequest(route), _) => {
+                self.model.note_request(*route == Route::PastBalancers);
                 Said::Done
             }
             (Op::EndFreeze, _) => {
@@ -553,7 +595,8 @@ fn features(op: &Op) -> u32 {
     if let Op::Acquire { features, .. } = op { *features } else { 0 }
 }
 
-fn acquire(ask: &Ask, extras: Extras, features: u32, rank: Rank) -> Command {
+fn acquire(ask: &Ask, extras: Extras, options: &Options) -> Command {
+    let Options { features, rank, former_token, is_start, .. } = *options;
     let acquire = Acquire {
         lease: LeaseId(ask.id),
         subject: subject(NAMES[ask.subject as usize]),
@@ -564,7 +607,7 @@ fn acquire(ask: &Ask, extras: Extras, features: u32, rank: Rank) -> Command {
         not_after: ClusterTime(ask.not_after),
         wait_until: ask.wait_until.map(ClusterTime),
     };
-    if extras == Extras::default() && features == 0 && rank == Rank::Newcomer {
+    if extras == Extras::default() && *options == Options::default() {
         return Command::Acquire(acquire);
     }
     let lock = extras.borrow.map(|_| AcquireOption::ReleaseLock(digest_of(&KEY)));
@@ -575,6 +618,8 @@ fn acquire(ask: &Ask, extras: Extras, features: u32, rank: Rank) -> Command {
         (features != 0).then(|| AcquireOption::Features(vec![features])),
         (rank == Rank::Running).then_some(AcquireOption::Reclaim),
         (rank == Rank::Paused).then_some(AcquireOption::Paused),
+        former_token.map(Token).map(AcquireOption::FormerToken),
+        is_start.then_some(AcquireOption::Start),
     ];
     Command::AcquireWith(AcquireWith { acquire, options: options.into_iter().flatten().collect() })
 }
@@ -629,7 +674,8 @@ fn compare(level: Level, steps: &[Step]) -> Pair {
 
 /// Runs the first phase before a restore, and the other three after it. The third begins shortly
 /// before the shortest freeze ends, and the fourth shortly before the longest ends. With
-/// `is_ended`, no time is skipped, and an operator ends the freeze before the fourth.
+/// `is_ended`, no time is skipped, and an operator ends the freeze before the fourth. Level 7
+/// repeats two phases: shortly before the opening, and before survivors lose their precedence.
 fn compare_restore(level: Level, freeze_ms: Option<u64>, is_ended: bool, phases: &[Vec<Step>; 4]) {
     let mut pair = compare(level, &phases[0]);
     // A restored ledger treats a heartbeat at time 0 as missing. No real backup is that early.
@@ -643,6 +689,14 @@ fn compare_restore(level: Level, freeze_ms: Option<u64>, is_ended: bool, phases:
         let end = (is_ended && begins == length - 8_000).then_some(Op::EndFreeze);
         pair.play(&entry(elapsed, 0b111, Vec::from_iter(end)));
         steps.iter().for_each(|step| pair.play(step));
+    }
+    if level >= Level::SEVEN {
+        pair.play(&entry(0, 0b111, vec![Op::NoteRequest(Route::Usual)]));
+        let opening = pair.model.opening().expect("a request has come") as i64;
+        for (steps, ends) in phases[1..].iter().zip([opening, from + 86_400_000]) {
+            pair.play(&entry((ends - 8_000 - pair.now).max(0), 0b111, vec![]));
+            steps.iter().for_each(|step| pair.play(step));
+        }
     }
     pair.replay();
     // The pages begin at the restore but the counters do not, so the counters are not compared.
@@ -778,5 +832,14 @@ proptest! {
         phases in prop::array::uniform4(prop::collection::vec(step(op_of_a_restore()), 1..14)),
     ) {
         compare_restore(level, freeze_ms, is_ended, &phases);
+    }
+
+    #[test]
+    fn a_restore_at_level_7_matches_the_model(
+        freeze_ms in prop::option::weighted(0.2, prop::sample::select(vec![59_000, 90_000])),
+        is_ended in prop::bool::weighted(0.1),
+        phases in prop::array::uniform4(prop::collection::vec(step(op_of_level_7()), 1..14)),
+    ) {
+        compare_restore(Level::SEVEN, freeze_ms, is_ended, &phases);
     }
 }

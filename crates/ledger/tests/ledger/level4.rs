@@ -1,5 +1,5 @@
 //! The rules of feature level 4: required features, bought licenses before trials, and moves
-//! between licenses. The submodules cover levels 4 to 6.
+//! between licenses. The submodules cover levels 4 to 7.
 
 mod access;
 mod jumps;
@@ -10,7 +10,9 @@ mod order;
 mod outages;
 mod payments;
 mod pinned_units;
+mod precedence;
 mod reclaim;
+mod recorded;
 mod shortages;
 mod survivors;
 mod tokens;

@@ -41,6 +41,10 @@ pub struct SeatRequest {
     pub reclaim: bool,
     /// The caller is a program that has lost its seat and is paused.
     pub paused: bool,
+    /// The fencing token of the caller's last lease; 0 for none.
+    pub former_token: u64,
+    /// The caller is starting a program, and waits out the last minute of a grant freeze.
+    pub start: bool,
 }
 
 impl SeatRequest {
@@ -99,6 +103,8 @@ impl From<SeatRequest> for v2::AcquireRequest {
             alternatives,
             reclaim,
             paused,
+            former_token,
+            start,
         } = request;
         let mut items = items.into_iter();
         let Item { product, count, version, lease, release_lock, features } =
@@ -131,6 +137,8 @@ impl From<SeatRequest> for v2::AcquireRequest {
             features,
             reclaim,
             paused,
+            former_token,
+            start,
         }
     }
 }
@@ -153,6 +161,8 @@ impl From<v2::AcquireRequest> for SeatRequest {
             features,
             reclaim,
             paused,
+            former_token,
+            start,
         } = message;
         let v1::AcquireRequest {
             lease,
@@ -182,6 +192,8 @@ impl From<v2::AcquireRequest> for SeatRequest {
             alternatives,
             reclaim,
             paused,
+            former_token,
+            start,
         }
     }
 }

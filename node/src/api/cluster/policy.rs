@@ -22,11 +22,11 @@ use crate::base::outcome::NotAnswered;
 pub(in crate::api) struct SitePolicy {
     cluster: Arc<Cluster>,
     /// Serializes uploads, because the ledger stages one policy at a time.
-    upload: Arc<Mutex<()>>,
+    upload: Mutex<()>,
 }
 
 pub(in crate::api) fn service(cluster: Arc<Cluster>) -> SitePolicyServer<SitePolicy> {
-    let policy = SitePolicy { cluster, upload: Arc::default() };
+    let policy = SitePolicy { cluster, upload: Mutex::default() };
     SitePolicyServer::new(policy).max_decoding_message_size(ENCODED_BYTES_MAX)
 }
 
@@ -56,13 +56,10 @@ impl site_policy_server::SitePolicy for SitePolicy {
         request: Request<v2::ApplyPolicyRequest>,
     ) -> Result<Response<v2::ApplyPolicyReply>, Status> {
         let by = self.cluster.operator(&request)?;
-        let (cluster, upload_lock) = (self.cluster.clone(), self.upload.clone().lock_owned().await);
-        // A large policy may outlast the client's attempt. Its retry then finds it applied.
-        let applying = tokio::spawn(async move {
-            let _upload_lock = upload_lock;
-            apply(&cluster, request.into_inner(), by).await
-        });
-        applying.await.map_err(|_| interrupted(&self.cluster))?.map(Response::new)
+        // A large policy may outlast the client's attempt. `record_change` lets the call finish,
+        // and the retry then finds the policy applied.
+        let _upload_lock = self.upload.lock().await;
+        apply(&self.cluster, request.into_inner(), by).await.map(Response::new)
     }
 
     async fn list_reservations(

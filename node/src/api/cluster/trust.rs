@@ -37,7 +37,7 @@ const VENDOR: &str = "vendor";
 const CA: &str = "ca";
 
 /// Returns an anchor's kind and hexadecimal digest.
-pub(super) fn kind_and_digest(anchor: &Anchor) -> (&'static str, String) {
+pub(in crate::api) fn kind_and_digest(anchor: &Anchor) -> (&'static str, String) {
     match anchor {
         Anchor::Vendor(root) => (VENDOR, hex::encode(root.key.digest())),
         Anchor::ClusterCa(certificate) => {

@@ -42,8 +42,8 @@ impl licensing_server::Licensing for Licensing {
         &self,
         request: Request<v1::RenewRequest>,
     ) -> Result<Response<v1::RenewReply>, Status> {
-        let caller = self.0.errors.caller(&request)?;
-        let reply = self.0.renew(caller, request.into_inner().into()).await?;
+        let origin = self.0.errors.origin(request.extensions())?;
+        let reply = self.0.renew(origin, request.into_inner().into()).await?;
         Ok(Response::new(reply.reply.unwrap_or_default()))
     }
 

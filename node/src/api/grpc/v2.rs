@@ -20,8 +20,8 @@ impl v2::licensing_server::Licensing for Seats {
         &self,
         request: Request<v2::RenewRequest>,
     ) -> Result<Response<v2::RenewReply>, Status> {
-        let caller = self.errors.caller(&request)?;
-        Seats::renew(self, caller, request.into_inner()).await.map(Response::new)
+        let origin = self.errors.origin(request.extensions())?;
+        Seats::renew(self, origin, request.into_inner()).await.map(Response::new)
     }
 
     async fn release(

@@ -79,13 +79,14 @@ fn may_be_forwarded(command: &Command) -> bool {
         Command::ExtendBorrow(extend) => is_caller(&extend.renew.subject),
         Command::Release(release) => is_caller(&release.subject),
         Command::Cancel(cancel) => is_caller(&cancel.subject),
-        // These carry their own proofs. Genesis takes effect only once, and a restore only
-        // before the cluster is formed.
+        // These carry their own proofs. Genesis and the note of a request take effect only once, and
+        // a restore only before the cluster is formed.
         Command::Attest(_)
         | Command::Heartbeat(_)
         | Command::SignNodeTerm(_)
         | Command::Genesis(_)
         | Command::RepairShare(_)
+        | Command::NoteRequest(_)
         | Command::Restore(Restore::Begin(_)) => true,
         Command::Revoke(_)
         | Command::Install(_)
@@ -112,6 +113,7 @@ fn may_be_forwarded(command: &Command) -> bool {
         | Command::Device(_)
         | Command::Account(_)
         | Command::RecordAction(_)
+        | Command::RecordChange(_)
         | Command::RecordPortal(_)
         | Command::SetMaintenance(_)
         | Command::RotateRoot(_)

@@ -49,6 +49,14 @@ impl Seats {
         let awaited =
             request::products(&acquire, &options).filter(|_| acquire.wait_until.is_some());
         let awaited = Vec::from_iter(awaited.map(|product| acquire.subject.pool(product)));
+        // Earlier programs cannot queue while the licenses do not serve, so that time must not count.
+        let is_frozen = |ledger: &Ledger| {
+            ledger.awaits_request(origin.route)
+                && matches!(ledger.would_grant(&acquire, &options), Err(Refusal::Restored { .. }))
+        };
+        if self.service.peek(is_frozen) {
+            self.note_request(origin.route).await;
+        }
         let reply = self.acquire_or_wait(acquire, options, hold_open, &origin).await;
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
@@ -118,13 +126,13 @@ impl Seats {
         let waiter = may_wait.then(|| self.service.wait_for(acquire.lease));
         let level = self.service.peek(|ledger| {
             request::drop_unused_fingerprint(ledger, &acquire, &mut options);
+            options.retain(|it| *it != AcquireOption::Start || ledger.quiet_until().is_some());
             ledger.level()
         });
         // Drop the options that the cluster's feature level does not know. Below level 4, the
         // caller itself checks the features of its grant.
         options.retain(|it| level >= Level::FOUR || !matches!(it, AcquireOption::Features(_)));
-        options.retain(|it| level >= Level::FIVE || *it != AcquireOption::Reclaim);
-        options.retain(|it| level >= Level::SIX || *it != AcquireOption::Paused);
+        options.retain(|it| !it.is_ignored_at(level));
         let is_plain = options.iter().all(request::is_ignored_at_level_one);
         let command = if is_plain && level < Level::TWO {
             Command::Acquire(acquire)

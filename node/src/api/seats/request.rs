@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{Acquire, AcquireOption, Consume, ConsumePinned, Item, LeaseId, Requester};
+use ledger::command::{
+    Acquire, AcquireOption, Consume, ConsumePinned, Item, LeaseId, Requester, Token,
+};
 use ledger::limits::{ALTERNATIVES_MAX, COUNT_MAX, PINNED_ROOTS_MAX, PRODUCTS_MAX};
 use ledger::name::HolderName;
 use ledger::time::{ClusterTime, Ttl};
@@ -103,6 +105,9 @@ pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<P
         (request.reclaim && request.borrow_ms == 0).then_some(AcquireOption::Reclaim),
         claim.map(Box::new).map(AcquireOption::Machine),
         (request.paused && request.borrow_ms == 0).then_some(AcquireOption::Paused),
+        (request.former_token > 0)
+            .then_some(AcquireOption::FormerToken(Token(request.former_token))),
+        request.start.then_some(AcquireOption::Start),
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());
@@ -266,6 +271,7 @@ mod tests {
         Origin {
             caller: Caller { subject, role: Role::Application },
             address: None,
+            route: ledger::command::Route::Usual,
             permit: None,
             connection: Default::default(),
         }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use dial::probe;
 use futures_util::future::BoxFuture;
+use ledger::command::Route;
 use pki::{IdentityError, Summary, Trust};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
@@ -230,22 +231,26 @@ async fn wait_for_permit(
 }
 
 impl Door {
-    /// Reads any PROXY header, and answers a probe. Returns the client's address, and whether the
-    /// client has sent a byte.
+    /// Reads any PROXY header, and answers a probe. Returns the client's address and route, and
+    /// whether the client has sent a byte.
     async fn first_bytes(
         &self,
         stream: &mut TcpStream,
         from: SocketAddr,
         slot: &mut Slot,
         warnings: &Throttle,
-    ) -> Result<(IpAddr, bool), Refused> {
+    ) -> Result<(IpAddr, Route, bool), Refused> {
         let mut address = from.ip().to_canonical();
         let is_balancer = self.proxies.iter().any(|network| network.contains(address));
+        // In a wide trusted network, as in Kubernetes, applications may use the nodes directly.
+        let is_inside = self.proxies.iter().any(|it| !it.is_host() && it.contains(address));
+        let is_usual = self.proxies.is_empty() || is_inside;
+        let mut route = if is_usual { Route::Usual } else { Route::PastBalancers };
         if is_balancer
             && proxy::header_follows(stream).await
             && let Forwarded::For(client) = proxy::read_header(stream).await?
         {
-            address = client.to_canonical();
+            (address, route) = (client.to_canonical(), Route::Usual);
         }
         if !slot.count_address(address) {
             return Err(Refused::TooManyFromAddress);
@@ -268,7 +273,7 @@ impl Door {
             probe::answer(stream).await;
             return Err(Refused::Probe);
         }
-        Ok((address, length == 1))
+        Ok((address, route, length == 1))
     }
 
     /// Reads any PROXY header, runs the TLS handshake and identifies the peer, within the limits.
@@ -284,7 +289,7 @@ impl Door {
         let deadline = Instant::now() + self.handshake;
         let activity = slot.activity().clone();
         let first_bytes = self.first_bytes(&mut stream, from, &mut slot, &warnings.proxy);
-        let (address, has_begun) = tokio::select! {
+        let (address, route, has_begun) = tokio::select! {
             biased;
             () = activity.evicted() => return Err(Refused::Evicted),
             first = timeout_at(deadline, first_bytes) => first.map_err(too_slow)??,
@@ -350,6 +355,6 @@ impl Door {
         let is_proxy = |it: &Network| it.contains(address) && (it.is_host() || !is_forwarded);
         let from_proxy = self.proxies.iter().any(is_proxy).then_some(FromProxy);
         let peer = Peer { address, identity, certificate };
-        Ok(Connection { from_proxy, ..Connection::counted(stream, peer, slot) })
+        Ok(Connection { from_proxy, route, ..Connection::counted(stream, peer, slot) })
     }
 }

@@ -106,7 +106,7 @@ mod tests {
         let mut is_queued = || {
             let (answer, mut answered) = oneshot::channel();
             let (command, arrived) = (command.clone(), Instant::now());
-            backlog.push(Submission { command, lazy: false, arrived, answer });
+            backlog.push(Submission { command, record: None, lazy: false, arrived, answer });
             answered.try_recv().is_err()
         };
         assert!(is_queued());
@@ -125,7 +125,7 @@ mod tests {
         let mut refusal = |command: &Command| {
             let (answer, mut answered) = oneshot::channel();
             let (command, arrived) = (command.clone(), Instant::now());
-            backlog.push(Submission { command, lazy: false, arrived, answer });
+            backlog.push(Submission { command, record: None, lazy: false, arrived, answer });
             answered.try_recv().ok()
         };
         assert!((0..SUBMISSIONS_MAX).all(|_| refusal(&other).is_none()));

@@ -20,7 +20,7 @@ use wire::peer_v2::forwarder_client::ForwarderClient;
 use super::bed::{self, Doors, connect};
 
 /// Golden batches that together contain every kind of command.
-const EVERY_COMMAND: [&[u8]; 13] = [
+const EVERY_COMMAND: [&[u8]; 14] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
@@ -34,6 +34,7 @@ const EVERY_COMMAND: [&[u8]; 13] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-5.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-6.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-6-units.bin"),
+    include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-7.bin"),
 ];
 
 /// The format version of packed peer messages. Another version would fail with a different error.
@@ -116,6 +117,8 @@ table! {
     it if matches!(it.as_later(), Some(LaterCommand::ConsumePinned(_))) => "ConsumePinned" OnBehalf,
     Command::Access(_) => "Access" Never,
     Command::ConsumeFor(..) => "ConsumeFor" OnBehalf,
+    Command::RecordChange(_) => "RecordChange" Never,
+    Command::NoteRequest(_) => "NoteRequest" Own,
 }
 
 /// Returns a copy of the command with this subject.

@@ -139,6 +139,9 @@ impl Whole {
             let line = format!("Restored from a backup (epoch {}): {freeze}", self.epoch);
             let line = page.tone(Tone::Warning, &line);
             page.line(line);
+            if self.level >= 7 {
+                page.line("The last minute of the freeze begins with the first request of an application, through a balancer if there are any");
+            }
         }
     }
 }

@@ -120,12 +120,19 @@ fn revoked(seen: &Observations) -> Vec<Finding> {
 
 /// A restored cluster that grants nothing yet.
 fn quiet(seen: &Observations) -> Option<Finding> {
-    let left = seen.cluster.as_ref().ok()?.quiet_ms.filter(|left| *left > 0)?;
+    let status = seen.cluster.as_ref().ok()?;
+    let left = status.quiet_ms.filter(|left| *left > 0)?;
+    let last_minute = match status.level {
+        ..7 => "",
+        _ => {
+            " (its last minute begins with the first request of an application, through a balancer if there are any)"
+        }
+    };
     Some(Finding::warning(
         "RESTORED",
         "cluster",
         format!(
-            "it was restored from a backup, and grants are frozen for up to {} of cluster time: new requests for a frozen product get RESTORED, and its paused programs wait; running programs keep their seats",
+            "it was restored from a backup, and its grant freeze has up to {} of cluster time left{last_minute}: new requests for a frozen product get RESTORED, and its paused programs wait; running programs keep their seats",
             show_millis(left)
         ),
         "the freeze ends automatically, and queued requests are then served; `trine cluster status` shows whether it ends earlier for some products; if no program from after the backup can still be running, `trine cluster end-freeze` ends it now",

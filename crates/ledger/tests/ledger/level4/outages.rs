@@ -87,7 +87,7 @@ impl Cluster {
 #[test]
 fn the_default_freeze_is_the_longest_lease_of_the_last_days_with_grants() {
     let mut cluster = site(cad(1, 9, |model| model.borrow_max_ms = Some(DAY)));
-    assert_eq!(cluster.ledger.default_freeze_ms(), DAY, "nothing is recorded");
+    assert_eq!(cluster.ledger.default_freeze_ms(), HOUR, "nothing was granted");
     cluster.take_for(1, 1_000);
     cluster.expect(ask(2, "bob").borrow(DAY), "ok");
     assert_eq!(cluster.ledger.default_freeze_ms(), MINUTE);

@@ -24,8 +24,8 @@ const MINUTE: u64 = 60_000;
 const RUNNING: AcquireOption = AcquireOption::Reclaim;
 const PAUSED: AcquireOption = AcquireOption::Paused;
 
-struct Site {
-    cluster: Cluster,
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
     licenses: Vec<Issued>,
 }
 
@@ -35,7 +35,7 @@ fn narrow() -> Command {
 }
 
 /// Returns licenses for `seats` seats of `cad`, and one seat each of `render` and `unused`.
-fn three_products(seats: u32) -> [Terms; 3] {
+pub(super) fn three_products(seats: u32) -> [Terms; 3] {
     [cad(1, seats, |_| {}), terms("render", 2, 1, 1, 1), terms("unused", 3, 1, 1, 1)]
 }
 
@@ -46,7 +46,7 @@ impl Site {
         Self { cluster, licenses }
     }
 
-    fn new(licenses: impl IntoIterator<Item = Terms>) -> Self {
+    pub(super) fn new(licenses: impl IntoIterator<Item = Terms>) -> Self {
         let mut site = Self::at_level_5(licenses);
         site.raise();
         site
@@ -58,19 +58,19 @@ impl Site {
         self.cluster.raise_to(Level::SIX);
     }
 
-    fn take(&mut self, id: u128, name: &str, ttl_ms: u64) {
+    pub(super) fn take(&mut self, id: u128, name: &str, ttl_ms: u64) {
         let ttl = Ttl::from_millis(ttl_ms).unwrap();
         let command = self.cluster.changed(ask(id, "ann").of(name), |body| body.acquire.ttl = ttl);
         self.cluster.apply(command).unwrap();
     }
 
     /// Takes a lease and releases it, so that the backup has only the record of its TTL.
-    fn use_once(&mut self, id: u128, name: &str, ttl_ms: u64) {
+    pub(super) fn use_once(&mut self, id: u128, name: &str, ttl_ms: u64) {
         self.take(id, name, ttl_ms);
         self.cluster.release(id);
     }
 
-    fn restore_for(&mut self, freeze_ms: u64) {
+    pub(super) fn restore_for(&mut self, freeze_ms: u64) {
         let cluster = &mut self.cluster;
         cluster.restore(freeze_ms);
         for issued in &self.licenses {
@@ -84,19 +84,19 @@ impl Site {
     }
 
     /// Restores with the default freeze, as `trine cluster restore` does without `--quiet`.
-    fn restore(&mut self) {
+    pub(super) fn restore(&mut self) {
         self.restore_for(self.cluster.ledger.default_freeze_ms());
         self.cluster.apply(narrow()).unwrap();
     }
 
-    fn minutes_frozen<const N: usize>(&self, names: [&str; N]) -> [u64; N] {
+    pub(super) fn minutes_frozen<const N: usize>(&self, names: [&str; N]) -> [u64; N] {
         let ledger = &self.cluster.ledger;
         let left =
             |name| ledger.frozen_until(&product(name)).map(|it| it.millis_since(ledger.clock()));
         names.map(|name| left(name).unwrap_or(0) / MINUTE)
     }
 
-    fn ask_as(&mut self, ask: Ask, survivor: AcquireOption) -> String {
+    pub(super) fn ask_as(&mut self, ask: Ask, survivor: AcquireOption) -> String {
         short(self.cluster.ask_with(ask, survivor))
     }
 }

@@ -101,6 +101,12 @@ pub(crate) enum Op {
     SignAll,
     NarrowFreeze,
     EndFreeze,
+    NoteRequest(ledger::command::Route),
+    /// Applies a policy with only this minimum TTL: for `cad`, or else for all products.
+    MinimumTtl {
+        millis: u64,
+        is_for_cad: bool,
+    },
     /// Installs, attests and signs a license revision in one entry.
     Update {
         edition: usize,
@@ -233,6 +239,18 @@ pub(crate) fn op_of_a_restore() -> impl Strategy<Value = Op> {
     })
 }
 
+/// Like [`op_of_a_restore`], with minimum TTLs and the first requests of applications.
+pub(crate) fn op_of_level_7() -> impl Strategy<Value = Op> {
+    use ledger::command::Route;
+    let route = prop::sample::select(vec![Route::Usual, Route::PastBalancers]);
+    let minimum = (prop::sample::select(vec![70_000, 400_000]), any::<bool>());
+    prop_oneof![
+        60 => op_of_a_restore(),
+        2 => route.prop_map(Op::NoteRequest),
+        1 => minimum.prop_map(|(millis, is_for_cad)| Op::MinimumTtl { millis, is_for_cad }),
+    ]
+}
+
 pub(crate) fn step(op: impl Strategy<Value = Op>) -> impl Strategy<Value = Step> {
     let elapsed = prop::sample::select(vec![
         0, 0, 0, 1, 500, 1_000, 1_000, 1_000, 1_000, 2_000, 2_000, 2_999, 3_000, 3_001, 5_000,
@@ -353,7 +371,7 @@ pub(crate) struct SignedCache {
 /// Returns the cache for a level and for epoch 0 or 1. Both epochs have the same licenses, but
 /// different attestations and term signatures.
 pub(crate) fn signed_cache(level: Level, epoch: u64) -> &'static SignedCache {
-    static CACHES: [[OnceLock<SignedCache>; 2]; 6] = [const { [const { OnceLock::new() }; 2] }; 6];
+    static CACHES: [[OnceLock<SignedCache>; 2]; 7] = [const { [const { OnceLock::new() }; 2] }; 7];
     CACHES[usize::from(level.number() - 1)][epoch as usize].get_or_init(|| {
         let mut world = World::new(2);
         world.epoch = Epoch(epoch);
