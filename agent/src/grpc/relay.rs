@@ -87,7 +87,9 @@ async fn acquire(
     mut request: SeatRequest,
 ) -> Result<Answer, Failure> {
     request.requester = caller.requester(request.requester, &leases.current_machine());
-    let wait = (request.wait_until_ms > 0).then(|| caller.activity.begin_wait());
+    // A start may be queued without a wait, and then polls.
+    let wait = (request.wait_until_ms > 0 || request.hold_open_ms > 0)
+        .then(|| caller.activity.begin_wait());
     if let Some(None) = wait {
         // Not zero, by which the client library would not recognize a poll.
         request.hold_open_ms = request.hold_open_ms.min(1);

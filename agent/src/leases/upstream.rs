@@ -80,7 +80,6 @@ impl Leases {
     ) -> Result<Vec<Held>, Failure> {
         let mut request = Request::join(&order.requests, attempt);
         (request.nonce, request.proof_format) = or_empty(order.nonce);
-        request.start = true;
         loop {
             let mut hold_open = Duration::ZERO;
             if attempts.place().is_some() {
@@ -117,12 +116,6 @@ impl Leases {
                 }
                 return granted(reply, attempt, millis(sent.0));
             };
-            attempts.follow_longer_wait(
-                &request,
-                queued,
-                reply.envelope.stamp_ms,
-                self.uptime.now(),
-            );
             attempts.queued(queued, reply.envelope.stamp_ms, self.uptime.now()).map_err(overall)?;
             order.keep_waiting()?;
         }

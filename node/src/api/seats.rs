@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::command::{
-    Command, ExtendBorrow, LeaseId, LogId, Outcome, RenewIdle, Reply, Route, Token, Unlock,
+    Command, ExtendBorrow, LeaseId, LogId, Outcome, Refusal, RenewIdle, Reply, Route, Token, Unlock,
 };
 use ledger::level::Level;
 use ledger::time::Ttl;
@@ -54,10 +54,7 @@ impl Seats {
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
-        let (reply, decided) = self.submit_renewal(caller, request).await?;
-        if self.service.peek(|ledger| ledger.awaits_request(route)) {
-            self.note_request(route).await;
-        }
+        let (reply, decided) = self.submit_renewal(caller, route, request).await?;
         let prove = |stamp_ms| self.prove(Decided { stamp_ms, ..decided }, nonce);
         let proof = self.with_recent_stamp(decided.stamp_ms, prove).await?;
         let query = || self.service.peek(|ledger| details(ledger, decided.lease));
@@ -118,6 +115,7 @@ impl Seats {
     async fn submit_renewal(
         &self,
         caller: Caller,
+        route: Route,
         v2::RenewRequest { request, borrow_ms, idle_ms, may_extend, background, .. }: v2::RenewRequest,
     ) -> Result<(v1::RenewReply, Decided), Status> {
         let request = request.unwrap_or_default();
@@ -137,6 +135,14 @@ impl Seats {
         };
         let delay = if background { self.until_next_batch() } else { Duration::ZERO };
         let reply = self.service.submit_after(delay, command).await;
+        // The freeze refuses the extension of a borrow.
+        let is_served = matches!(
+            reply.as_ref().map(|reply| &reply.outcome),
+            Ok(Outcome::Renewed { .. } | Outcome::Refused(Refusal::Restored { .. }))
+        );
+        if is_served && self.service.peek(|ledger| ledger.awaits_request(route)) {
+            self.note_request(route).await;
+        }
         let reply = self.errors.check_lease_reply(Some(lease), reply)?;
         let Outcome::Renewed { deadline } = reply.outcome else {
             return Err(self.errors.unexpected_reply());

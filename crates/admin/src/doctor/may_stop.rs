@@ -7,6 +7,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use trine_client::Endpoint;
 use wire::v1;
+use wire::v2::revision::Phase;
 
 use super::diagnose::disks::data_lost;
 use super::gather::gather;
@@ -134,7 +135,9 @@ fn missing_shares(seen: &Observations, status: &v1::StatusReply, node: u64) -> O
     let validities = validity::by_license(&seen.validity);
     let needs_node = |license: &&v1::License| {
         let live: Vec<_> = license.shares.iter().filter(|share| share.state == "live").collect();
-        let is_required = validities.get(license.id.as_str()).is_none_or(|it| it.required);
+        let is_required = validities.get(license.id.as_str()).is_none_or(|it| {
+            it.required && it.current.is_none_or(|revision| revision.phase() != Phase::Expired)
+        });
         is_required && live.len() == 2 && live.iter().any(|share| share.node == node)
     };
     let ids: Vec<_> = status.licenses.iter().filter(needs_node).map(|it| &it.id).collect();

@@ -219,7 +219,7 @@ impl Ledger {
             used: self.in_use(pool),
             free: availability
                 .capacity
-                .map(|_| if self.frozen_until(&pool.name).is_some() { 0 } else { free }),
+                .map(|_| if self.hides_free_seats(&pool.name) { 0 } else { free }),
             overdraft: availability.overdraft,
             reserved: pool.quotas.unused() + (free - unreserved),
             borrowed: pool.borrowed,

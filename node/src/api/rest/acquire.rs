@@ -189,7 +189,6 @@ impl Attempt<'_> {
         let mut request = self.order.request.clone();
         request.set_leases(self.lease_ids());
         request.not_after_ms = self.not_after_ms;
-        request.start = true;
         let arrived = self.not_after_ms.saturating_sub(NOT_AFTER_AHEAD_MS);
         request.wait_until_ms = match self.order.wait.as_millis() as u64 {
             0 => 0,

@@ -142,11 +142,16 @@ impl Ledger {
         let recorded = recorded
             .filter(|((day, _), _)| *day >= first_day)
             .map(|((_, product), hold_ms)| (product.as_ref(), *hold_ms));
-        let current = self.current_holds(rules).map(|(product, hold_ms)| (Some(product), hold_ms));
+        let live =
+            self.current_holds(Level::SIX).map(|(product, hold_ms)| (Some(product), hold_ms));
         let mut longest = BTreeMap::new();
-        for (product, hold_ms) in recorded.chain(current).filter(|(_, hold_ms)| *hold_ms > 0) {
+        for (product, hold_ms) in recorded.chain(live).filter(|(_, hold_ms)| *hold_ms > 0) {
             let known = longest.entry(product).or_insert(0);
             *known = hold_ms.max(*known);
+        }
+        // A queued request says nothing about the other leases of a product without recorded use.
+        for (product, hold_ms) in self.current_holds(rules) {
+            longest.entry(Some(product)).and_modify(|known| *known = hold_ms.max(*known));
         }
         longest
     }

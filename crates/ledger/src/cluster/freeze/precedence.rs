@@ -4,6 +4,8 @@
 //! restore. From level 7, the freeze therefore lasts until the *opening*, a minute after the first
 //! request of an application. Survivors also go first in the queues for a day.
 
+use license::product::ProductName;
+
 use crate::command::{AcquireOption, Route};
 use crate::ledger::Ledger;
 use crate::level::Level;
@@ -62,6 +64,14 @@ impl Ledger {
     /// Returns whether requests have come, but all of them past the balancers.
     pub fn awaits_balancers(&self) -> bool {
         self.awaits_request(Route::Usual) && !self.awaits_request(Route::PastBalancers)
+    }
+
+    /// Returns whether the freeze leaves a product no free seat to show. It shows them once only the
+    /// first request is missing, because a scheduler starts no job while none is free.
+    pub(crate) fn hides_free_seats(&self, product: &ProductName) -> bool {
+        let may_be_in_use = self.lost_leases_end(product) > Some(self.clock());
+        self.frozen_until(product).is_some()
+            && (may_be_in_use || !self.awaits_request(Route::PastBalancers))
     }
 
     pub(crate) fn note_request(&mut self, route: Route) {

@@ -71,6 +71,18 @@ fn a_product_opens_a_minute_after_the_first_request_however_late_that_is() {
 }
 
 #[test]
+fn a_scheduler_sees_free_seats_once_only_the_first_request_is_missing() {
+    let mut site = restored(2);
+    assert_eq!(site.cluster.cad().free, Some(0));
+    site.cluster.pass(MINUTE);
+    assert_eq!(site.cluster.cad().free, Some(2));
+    note(&mut site, Route::Usual);
+    assert_eq!(site.cluster.cad().free, Some(0));
+    site.cluster.pass(MINUTE);
+    assert_eq!(site.cluster.cad().free, Some(2));
+}
+
+#[test]
 fn a_request_past_the_balancers_opens_the_site_only_after_an_hour() {
     let mut site = restored(1);
     note(&mut site, Route::PastBalancers);

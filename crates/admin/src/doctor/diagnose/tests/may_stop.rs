@@ -1,5 +1,8 @@
 //! Which nodes may stop.
 
+use wire::v2::revision::Phase;
+use wire::v2::{Revision, Validity};
+
 use super::*;
 use crate::doctor::may_stop::{behind, obstacles};
 
@@ -33,12 +36,15 @@ fn the_nodes_that_stay_must_reach_each_other() {
 
 #[test]
 fn a_license_that_is_not_needed_keeps_no_node_running() {
-    let expired = |seen: &mut Observations| {
-        seen.cluster().licenses[0].shares[1].state = "withdrawn".into();
-        let license = seen.cluster().licenses[0].id.clone();
-        seen.validity = vec![wire::v2::Validity { license, required: false, ..Default::default() }];
-    };
-    assert_eq!(may_stop(expired), [1, 2, 3]);
+    for (required, phase) in [(false, Phase::NotYetActive), (true, Phase::Expired)] {
+        let unused = |seen: &mut Observations| {
+            seen.cluster().licenses[0].shares[1].state = "withdrawn".into();
+            let license = seen.cluster().licenses[0].id.clone();
+            let current = Some(Revision { phase: phase.into(), ..Default::default() });
+            seen.validity = vec![Validity { license, required, current, ..Default::default() }];
+        };
+        assert_eq!(may_stop(unused), [1, 2, 3]);
+    }
 }
 
 #[test]
