@@ -412,12 +412,6 @@ impl Metrics {
         self.calls_refused.get_or_create(&Reason { reason }).inc();
     }
 
-    /// Returns how many calls the ledger has refused for any of these reasons.
-    pub(crate) fn calls_refused_for(&self, reasons: &[&'static str]) -> u64 {
-        let count = |&reason| Some(self.calls_refused.get(&Reason { reason })?.get());
-        reasons.iter().filter_map(count).sum()
-    }
-
     /// Counts a call whose outcome is unknown.
     pub(crate) fn call_unknown(&self) {
         self.unknown.inc();

@@ -219,8 +219,12 @@ fn intended_column(name: &str, columns: &[String]) -> Option<String> {
     let missing = Vec::from_iter(known.filter(|known| !columns.iter().any(|it| it == known)));
     let words = format!("_{}_", name.replace(|it: char| !it.is_alphanumeric(), "_"));
     let is_named = |known: &&str| {
-        words.contains(&format!("_{known}_"))
-            || (*known == "expiration" && words.contains("_expir"))
+        let others: &[&str] = match *known {
+            "expiration" => &["_expir", "_end_date_", "_until_"],
+            "seats" => &["_quantity_", "_qty_", "_licenses_"],
+            _ => &[],
+        };
+        words.contains(&format!("_{known}_")) || others.iter().any(|it| words.contains(it))
     };
     closest(&name, &missing).or_else(|| missing.iter().copied().find(is_named)).map(str::to_owned)
 }
@@ -379,6 +383,8 @@ mod tests {
         assert_eq!(open("seats,Old seats").unwrap(), ["old_seats"]);
         for (name, meant) in [
             ("seat", "seats"),
+            ("quantity", "seats"),
+            ("valid_until", "expiration"),
             ("Saets", "seats"),
             ("No. of seats", "seats"),
             ("paid_thru", "paid_through"),

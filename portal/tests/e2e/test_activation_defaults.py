@@ -157,6 +157,8 @@ def test_a_late_renewal_or_more_seats_arrive_within_seconds(world):
     sites = [Site(world, "office").serve(), Site(world, "works").plan()]
     terms = {"subscription": "monthly", "renew_on_payment": True, "seats": 1}
     both = [(site, site.buy(**terms)) for site in sites]
+    # Applications call the first node of their list.
+    sites[1].run("cluster", "transfer-leader", "--to", 3)
 
     def pay():
         for _, ticket in both:
@@ -207,6 +209,12 @@ def test_only_licenses_that_are_billed_by_use_are_reported(world):
     eventually(lambda: world.invoiced(overdraft) >= 2 and world.invoiced(devices) == 1)
     site.run("license", "sync")
     assert not world.is_reported(plain) and not world.is_reported(prepaid)
+
+    # A server may be switched off as soon as its ticket has left it.
+    moving = site.buy(seats=1, overdraft=1, moves=1)
+    site.use("run", moving["product"], "--count", 2, "--", "sleep", 2)
+    site.run("license", "deactivate", moving["code"], "--portal", world.portal.url, "--yes")
+    assert world.invoiced(moving) >= 2
 
 
 def test_the_leader_reaches_the_portal_through_a_proxy(world):

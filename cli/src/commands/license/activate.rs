@@ -95,12 +95,13 @@ impl Activate {
                 }
             }
             if let Some(notice) = &notice {
- page.line(notice);
- } else if is_dated {
+                page.line(notice);
+            } else if is_dated {
                 page.line(format_args!(
                     "To get renewals, run once: sudo trine license sync --install-service --portal {}",
                     portal.settings().0
                 ));
+                page.line("By default, a sync also sends the totals of licenses that are billed by use.");
             }
         })?;
         Ok(Exit::Done)

@@ -2,6 +2,7 @@
 
 use admin::activation::{self, Deactivated};
 use admin::connection::Connection;
+use admin::sync::{self, ReportArgs};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -40,6 +41,15 @@ impl Deactivate {
             call.console.confirm(question, "add --yes to confirm")?;
         }
         let licenses = activation::deactivate(call, connection, &portal, self.ticket).await?;
+        // The server may be switched off before its next daily report.
+        let mut reports = ReportArgs::default();
+        reports.until_now = true;
+        let synced = sync::sync(call, connection, &portal, &reports).await;
+        if let Some(failure) = synced.map_or_else(Some, |outcome| outcome.failure) {
+            call.console.progress(format_args!(
+                "warning: the last use may be unreported; run `trine license sync --until-now`: {failure}"
+            ));
+        }
         call.console.result(&json!({ "deactivated": true, "licenses": licenses }), |page| {
             let products: Vec<_> = licenses.iter().map(|it| it.product.as_str()).collect();
             page.line(format_args!("Deactivated {}", products.join(", ")));

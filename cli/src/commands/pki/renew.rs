@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::authority::{days_parser, issue, open_authority, validity};
+use admin::authority::{days_parser, issue, open_authority, period, validity};
 use admin::certificates::{self, Filed};
+use admin::renewal::MIN_DAYS;
 use admin::terminal::Tone;
 use clap::Args;
 use common::dates::parse_duration;
@@ -38,7 +39,8 @@ pub(super) struct Renew {
     /// Renew all certificates that expire within this time, such as 30d, except revoked ones
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "names")]
     expiring_within: Option<Duration>,
-    /// How long they are valid, from now [default: as long as the CA, or the --days of its plan]
+    /// How long they are valid, from now [default: as long as the CA, or the --days of its plan; a
+    /// year at most for a certificate that was issued for less]
     #[arg(long, value_parser = days_parser())]
     days: Option<u32>,
     /// The CA's directory
@@ -62,11 +64,14 @@ impl Renew {
             .into_iter()
             .map(|old| Ok((identity_of(&old.certificate, &old.name)?, old)))
             .collect::<Result<_, Failure>>()?;
-        let days = self.days.unwrap_or(default_days(&self.dir)?);
-        let validity = validity(&authority, days, &call.world);
+        let usual_days = default_days(&self.dir)?;
         let mut renewed = Vec::new();
         for (identity, old) in chosen {
             certificates::keep(&self.dir, &old)?;
+            // One that was issued for a short time must not become permanent.
+            let is_short = old.certificate.lifetime() < period(MIN_DAYS);
+            let days = if is_short { usual_days.min(MIN_DAYS) } else { usual_days };
+            let validity = validity(&authority, self.days.unwrap_or(days), &call.world);
             let hosts = &old.certificate.hosts;
             let stem = issue(&authority, &self.dir, &identity, hosts, validity, Existing::Replace)?;
             renewed.push(written(&self.dir, &stem, identity.to_string(), &authority)?);

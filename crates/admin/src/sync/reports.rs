@@ -22,10 +22,9 @@ impl Round<'_> {
         synced: &mut Synced,
     ) -> Result<(), Failure> {
         let model = terms.model();
-        // A portal that does not say so may bill whatever is metered.
-        let is_metered = model.units.is_some() || model.devices.is_some() || model.overdraft > 0;
-        let is_billed =
-            offer.is_billed.unwrap_or(is_metered) && self.allowed.contains(&ReportKind::Billed);
+        // Only the portal knows of a royalty.
+        let is_billed = offer.is_billed.unwrap_or(model.overdraft > 0)
+            && self.allowed.contains(&ReportKind::Billed);
         let [production, usage] = [ReportKind::Production, ReportKind::Usage]
             .map(|kind| is_billed || self.allowed.contains(&kind));
         if production && model.devices.is_some() {

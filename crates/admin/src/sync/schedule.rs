@@ -35,7 +35,7 @@ pub struct Schedule {
     /// The cluster date before the last sync.
     date_ms: Option<i64>,
     /// The refusals before the last sync.
-    refusals: u64,
+    refusals: Option<u64>,
     /// How many syncs in a row were due to refusals.
     refused_syncs: u32,
     stocks: StockWatch,
@@ -75,14 +75,15 @@ impl Schedule {
         // The pauses shrink toward a license's end, and grow after it.
         let is_near_end = look.end_distance.is_some_and(|it| waited >= PAUSE_MIN.max(it / 2));
         let refusal_pause = exponential(PAUSE_MIN, RETRY_AFTER, self.refused_syncs);
-        let was_refused = look.refusals != self.refusals && waited >= refusal_pause;
+        let was_refused =
+            look.refusals != *self.refusals.get_or_insert(look.refusals) && waited >= refusal_pause;
         if was_refused {
-            let was_quiet = waited > 2 * refusal_pause;
+            let was_quiet = waited > 2 * RETRY_AFTER;
             self.refused_syncs = if was_quiet { 0 } else { self.refused_syncs.saturating_add(1) };
         }
         let is_due = self.stocks.has_fallen(look.stocks) || is_late || is_near_end || was_refused;
         if is_due {
-            self.refusals = look.refusals;
+            self.refusals = Some(look.refusals);
         }
         is_due
     }
@@ -157,6 +158,14 @@ mod tests {
         let refusals = |now: u64| now.min(900) + now.saturating_sub(2_000);
         let syncs = syncs(2_020, |now| Look { refusals: refusals(now), ..Look::default() });
         assert_eq!(syncs, [0, 5, 15, 35, 75, 155, 315, 615, 915, 2_001, 2_006, 2_016]);
+    }
+
+    #[test]
+    fn a_slow_retry_loop_is_limited_too() {
+        for period in [12, 45, 200] {
+            let syncs = syncs(HOUR, |now| Look { refusals: now / period, ..Look::default() });
+            assert!(syncs.len() < 20, "every {period} s: {syncs:?}");
+        }
     }
 
     #[test]

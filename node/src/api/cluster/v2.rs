@@ -13,6 +13,7 @@ use ledger::command::{
     AccessChange, Command, LaterCommand, RecordPortal, RemoveLicense, RotateRoot, SetMaintenance,
 };
 use ledger::limits::MAINTENANCE_MILLIS_MAX;
+use ledger::reason::Reason;
 use license::key::fingerprint;
 use license::product::{FirmCode, LicenseId};
 use tonic::{Request, Response, Status};
@@ -26,22 +27,16 @@ use crate::api::listing::Listing;
 use crate::api::validity;
 
 /// The refusals that an update from the vendor could prevent.
-const REFUSALS_BY_LICENSE: &[&str] = &[
-    "LICENSE_EXPIRED",
-    "LICENSE_GONE",
-    "NOT_YET_ACTIVE",
-    "USAGE_PERIOD_OVER",
-    "MAINTENANCE_EXPIRED",
-    "VERSION_TOO_HIGH",
-    "FEATURE_MISSING",
-    "UNKNOWN_PRODUCT",
-    "SHARES_MISSING",
-    "NO_SEAT_FREE",
-    "WAITED_IN_VAIN",
-    "TOO_MANY_SEATS",
-    "COUNT_TOO_HIGH",
-    "NAMED_USERS_FULL",
-    "UNITS_EXHAUSTED",
+const REFUSALS_BY_LICENSE: &[Reason] = &[
+    Reason::LicenseExpired,
+    Reason::LicenseGone,
+    Reason::NotYetActive,
+    Reason::VersionTooHigh,
+    Reason::UnknownProduct,
+    Reason::SharesMissing,
+    Reason::NoSeatFree,
+    Reason::WaitedInVain,
+    Reason::TooManySeats,
 ];
 
 #[tonic::async_trait]
@@ -124,7 +119,6 @@ impl site_server::Site for Cluster {
         let send_reports = self.sync.send_reports.iter().map(ToString::to_string).collect();
         Ok(Response::new(v2::ListFirmsReply {
             sync: Some(v2::SyncSettings { enabled: self.sync.enabled, send_reports }),
-            refusals: self.errors.metrics.calls_refused_for(REFUSALS_BY_LICENSE),
             ..self.read(firms).await?.1
         }))
     }
@@ -236,7 +230,11 @@ fn firms(ledger: &Ledger) -> v2::ListFirmsReply {
     v2::ListFirmsReply {
         firms: firms.into_values().collect(),
         date_ms: ledger.wall().map(|it| it.0),
-        ..Default::default()
+        sync: None,
+        refusals: REFUSALS_BY_LICENSE
+            .iter()
+            .filter_map(|it| ledger.counters().refused.get(it))
+            .sum(),
     }
 }
 
