@@ -2,9 +2,9 @@
 
 import shutil
 import subprocess
-import tomllib
 
 import pytest
+import tomllib
 import yaml
 from control_plane import CHART, RELEASES, released_chart
 

@@ -100,13 +100,13 @@ impl Seats {
 
     pub(super) async fn content_key(
         &self,
-        caller: Caller,
+        Origin { caller, route, .. }: Origin,
         request: v2::ContentKeyRequest,
     ) -> Result<v2::ContentKeyReply, Status> {
         let recipient = self.valid(required("recipient", &request.recipient))?;
         // The renewal authorizes the caller and rules out a stale ledger.
         let (_, decided) =
-            self.submit_renewal(caller, request.request.unwrap_or_default().into()).await?;
+            self.submit_renewal(caller, route, request.request.unwrap_or_default().into()).await?;
         let parts = self.prover.content_parts(decided, recipient).await;
         let parts = parts.map_err(|why| self.errors.to_status(error::not_proved(&why)))?;
         Ok(v2::ContentKeyReply { parts })

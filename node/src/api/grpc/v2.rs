@@ -36,8 +36,8 @@ impl v2::licensing_server::Licensing for Seats {
         &self,
         request: Request<v2::ContentKeyRequest>,
     ) -> Result<Response<v2::ContentKeyReply>, Status> {
-        let caller = self.errors.caller(&request)?;
-        Seats::content_key(self, caller, request.into_inner()).await.map(Response::new)
+        let origin = self.errors.origin(request.extensions())?;
+        Seats::content_key(self, origin, request.into_inner()).await.map(Response::new)
     }
 
     async fn consume(
