@@ -150,7 +150,9 @@ def test_a_license_that_had_ended_in_production_is_no_loss(site):
 
 
 def test_a_plan_that_cannot_certify_the_nodes_is_found(site, tmp_path):
-    assert error(run(site, "nightly", via=later(4000)))["reason"] == "RESTORE_REFUSED"
+    # The plan's CA lasts 36,500 days.
+    assert report(run(site, "nightly", via=later(4000)))["would_serve"]
+    assert error(run(site, "nightly", via=later(36_600)))["reason"] == "RESTORE_REFUSED"
     plan = tmp_path / "plan"
     shutil.copytree(site.dir, plan, symlinks=True)
     shutil.copy(plan / "pki/node-1.key", plan / "pki/ca.key")

@@ -355,7 +355,7 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     site.write("device", "issue", sensor["name"], "--id", "d1", "--development")
     site.write("device", "report", sensor["name"])
     api.post(f"tickets/{quota['id']}/refill", devices=5)
-    assert site.sync(quota)["status"] == "updated"
+    assert site.sync(quota, "--send-reports", "none")["status"] == "updated"
     site.write("device", "issue", sensor["name"], "--id", "a2")
     cluster.run("device", "station", "draw", sensor["name"], "--count", 2, "--station", unique("s"))
     cluster.run("units", "consume", metered["product"], 7)
