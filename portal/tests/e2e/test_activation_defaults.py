@@ -142,7 +142,8 @@ def test_three_years_on_defaults(world):
             check()
     assert end.date() > date.today() + timedelta(days=3 * 365 + 31)
     assert [world.invoiced(it, "amount") for it in tickets] == [3 * used] * 2
-    assert world.api.get("reports/invoice")["notes"] == []
+    # No note names a gap or a silent site.
+    assert world.api.get("reports/invoice")["notes"] == [f"Total in minor units of EUR: {6 * used}"]
     assert not list(sites[1].home.glob("n?/**/operator*"))
 
     # The certificates also allow new connections among the nodes.
