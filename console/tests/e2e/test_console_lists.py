@@ -380,6 +380,11 @@ class TestNewSite(OnOwnCluster):
         expect(tab.locator("#backups")).to_contain_text("No backup is recorded")
         printed = cluster.run("cluster", "backup-key", "-o", "backup.key").stdout
         (cluster.home / "backup.pub").write_text(re.search(r"age1\w+", printed)[0])
-        cluster.run(*tab.locator("#backups .copy code").first.inner_text().split()[1:])
+        command = tab.locator("#backups .copy code").first.inner_text().split()[1:]
+        # The development cluster names no backup key, so its backup restores no license.
+        assert "--without-containers" in cluster.run(*command, code=3).stderr
+        tab.reload()
+        expect(tab.locator("#backups")).to_contain_text("No backup is recorded")
+        cluster.run(*command, "--without-containers", "--force")
         tab.reload()
         expect(tab.locator("#backups")).to_contain_text("The last one was taken")

@@ -248,9 +248,9 @@ def test_a_unit_that_restarts_never_gives_up(unit):
     ids=["node", "agent"],
 )
 def test_the_manuals_commands_prepare_a_fresh_host(page, unit, before, after):
-    """Runs the block that starts `unit`, without Trine and systemd, on an empty /etc and /var."""
+    """Runs the block that installs files and starts `unit`, without Trine and systemd."""
     blocks = re.findall(r"```sh\n(.*?)```", (DEPLOY.parent / "docs" / page).read_text(), re.S)
-    [block] = [text for text in blocks if f"enable --now {unit}" in text]
+    [block] = [text for text in blocks if f"enable --now {unit}" in text and "install " in text]
     block = re.sub(r"(?m)^(systemctl|sudo -u trine trine) .*", "", block).replace(" && ", "\n")
     script = f"""
         sudo() {{ setpriv --reuid=$2 --regid=$2 --clear-groups "${{@:3}}"; }}
