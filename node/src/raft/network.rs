@@ -151,15 +151,15 @@ impl Network {
         Ok(own.flatten().unwrap_or(usual))
     }
 
-    /// Like [`Self::failed`], for a transfer with `outstanding` bytes unanswered.
-    fn transfer_failed(&self, status: &Status, outstanding: usize) -> RpcError {
+    /// Like [`Self::failed`], for a transfer that `began` then and has `outstanding` bytes unanswered.
+    fn transfer_failed(&self, status: &Status, began: Instant, outstanding: usize) -> RpcError {
         if never_sent(status) {
             // A firewall may refuse new connections, and let the open one work.
             if self.speeds.has_just_answered(self.id) {
                 self.extra_time.reset();
             }
         } else if status.code() == Code::DeadlineExceeded || !is_answer(status) {
-            self.extra_time.broke_off(outstanding);
+            self.extra_time.broke_off(began.elapsed(), outstanding);
         }
         self.failed(status)
     }
@@ -325,7 +325,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let inbound = tokio::time::timeout(answer_max(), opening)
                 .await
                 .unwrap_or_else(|_| Err(Status::deadline_exceeded("stream did not open")))
-                .map_err(|status| network.transfer_failed(&status, unanswered.bytes()))?
+                .map_err(|status| network.transfer_failed(&status, began, unanswered.bytes()))?
                 .into_inner();
             let answers = stream::unfold(Some(inbound), move |inbound| {
                 let (unanswered, lags) = (unanswered.clone(), lags.clone());
@@ -356,9 +356,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
                             }
                             Some((Ok(answer), Some(inbound)))
                         }
-                        Err(status) => {
-                            Some((Err(network.transfer_failed(&status, unanswered.bytes())), None))
-                        }
+                        Err(status) => Some((
+                            Err(network.transfer_failed(&status, began, unanswered.bytes())),
+                            None,
+                        )),
                     }
                 }
             });
@@ -453,9 +454,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
             closed = cancel => return Err(closed.into()),
             () = stalled => {
                 let stalled = Status::deadline_exceeded("snapshot not accepted in time");
-                return Err(self.transfer_failed(&stalled, size).into());
+                return Err(self.transfer_failed(&stalled, began, size).into());
             }
-            answer = send => answer.map_err(|status| self.transfer_failed(&status, size))?,
+            answer = send => answer.map_err(|status| self.transfer_failed(&status, began, size))?,
         };
         self.snapshot_in_transfer = None;
         Ok(answer)

@@ -26,8 +26,11 @@ impl ExtraTime {
     }
 
     /// Records a transfer that timed out or lost its connection with `outstanding` bytes unanswered.
-    pub(super) fn broke_off(&self, outstanding: usize) {
-        if outstanding >= LARGE_BYTES {
+    ///
+    /// More time would not have helped one that ended before its time was up. If those counted, a
+    /// short outage would give the next transfer minutes in which to wait on a dead connection.
+    pub(super) fn broke_off(&self, lasted: Duration, outstanding: usize) {
+        if outstanding >= LARGE_BYTES && lasted >= self.get() {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -41,5 +44,22 @@ impl ExtraTime {
 
     pub(super) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_transfer_that_used_up_its_time_gets_more() {
+        let extra = ExtraTime::default();
+        let after = |millis| {
+            extra.broke_off(Duration::from_millis(millis), 1 << 20);
+            extra.get().as_secs()
+        };
+        // Each attempt to connect to a silent host ends after 500 ms.
+        assert_eq!([500; 5].map(after), [4; 5]);
+        assert_eq!([4_500, 500, 16_500, 64_500, 256_500].map(after), [16, 16, 64, 256, 256]);
     }
 }
