@@ -88,11 +88,10 @@ impl Model {
     /// nodes must attest every share again.
     pub fn restore(&mut self, epoch: u64, length: u64) {
         let is_default = self.level >= 6 && length == self.longest_freeze(self.level);
-        let is_narrowable = is_default && !self.freeze.longest.is_empty();
-        let used = self
-            .longest_holds(self.level)
-            .into_iter()
-            .filter(|(_, hold)| is_narrowable && *hold > 0);
+        // A product without a recorded lease gets the site's freeze, even if a request is queued.
+        let was_used = |product| self.freeze.longest.get(product).is_some_and(|hold| *hold > 0);
+        let holds = self.longest_holds(self.level).into_iter();
+        let used = holds.filter(|(product, _)| is_default && was_used(*product));
         let own = used.map(|(product, hold)| {
             let hold = hold.max(self.least_hold(self.level, Some(product)));
             (product, self.clock + self.freeze_for(hold))
