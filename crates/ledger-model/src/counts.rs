@@ -1,5 +1,6 @@
 //! Seat counts and borrowing, for products that count every instance.
 
+use super::terms::account_of;
 use super::{
     Ask, Edition, Extras, Id, Mode, Model, Rank, Request, RequestState, Said, Seat, Subject,
 };
@@ -288,6 +289,10 @@ impl Model {
 
     pub(super) fn free(&self, product: &str, claims: &Parts) -> u64 {
         let serving = self.editions(product).into_iter().filter(|it| self.serves(it).is_ok());
+        if account_of(product).is_some() {
+            // An account's licenses may belong to different people, so each counts alone.
+            return serving.map(|it| self.free_on(it, claims)).sum();
+        }
         let taken: u64 = self.leases(product).map(|(known, _)| known.extras.count).sum();
         serving.map(|it| self.limit(it)).sum::<u64>().saturating_sub(taken + total(claims))
     }

@@ -346,7 +346,7 @@ impl Model {
 }
 
 /// Returns the account of a pool. An account's pools are named `ACCOUNT/PRODUCT`.
-fn account_of(pool: &str) -> Option<&str> {
+pub(super) fn account_of(pool: &str) -> Option<&str> {
     Some(pool.split_once('/')?.0)
 }
 
