@@ -193,3 +193,25 @@ fn only_a_request_through_a_balancer_begins_the_last_minute_of_the_freeze() {
     direct.json(&words("cluster end-freeze --yes"));
     job.until_said("ready");
 }
+
+#[test]
+fn the_freeze_follows_a_minimum_ttl_before_its_first_use_and_is_short_for_an_unused_site() {
+    let cluster = Cluster::alone();
+    let user = cluster.caller();
+    cluster.license("cad", 1);
+    let minutes = || restore(&cluster, "--yes")["quiet_ms"].as_u64().map(|it| it.div_ceil(60_000));
+    back_up(user, "a.backup", "a.key");
+    lose_everything(&cluster, &[1, 2, 3]);
+    assert_eq!(minutes(), Some(60));
+
+    user.json(&words("cluster end-freeze --yes"));
+    user.give_back(&user.json(&words("acquire cad --wait 1m")));
+    std::fs::write(user.dir().join("policy.toml"), "[[min_ttl]]\nttl = \"30m\"").expect("a file");
+    user.json(&words("policy apply policy.toml"));
+    for old in ["a.backup", "a.key"] {
+        std::fs::remove_file(user.dir().join(old)).expect("a file");
+    }
+    back_up(user, "a.backup", "a.key");
+    lose_everything(&cluster, &[1, 2, 3]);
+    assert_eq!(minutes(), Some(30));
+}

@@ -57,7 +57,15 @@ impl Seats {
         if self.service.peek(is_frozen) {
             self.note_request(origin.route).await;
         }
-        let reply = self.acquire_or_wait(acquire, options, hold_open, &origin).await;
+        let mut reply = self.acquire_or_wait(acquire, options, hold_open, &origin).await;
+        // The license may have begun to serve between the look and the request's entry.
+        if matches!(&reply, Ok(Reply { outcome: Outcome::Refused(Refusal::Restored { .. }), .. }))
+            && self.service.peek(|ledger| ledger.awaits_request(origin.route))
+        {
+            self.note_request(origin.route).await;
+            let (acquire, options) = (acquire_copy.clone(), options_copy.clone());
+            reply = Box::pin(self.acquire_or_wait(acquire, options, hold_open, &origin)).await;
+        }
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
         {
