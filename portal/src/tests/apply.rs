@@ -46,6 +46,10 @@ impl World {
         let known: Vec<_> =
             (0..self.tickets.len()).filter(|it| !self.model.sales[*it].is_lost).collect();
         let touched = match step {
+            SendAllReports => {
+                self.send_all_reports();
+                Vec::new()
+            }
             Sell(kind, plan, customer, extras) => {
                 vec![self.sell(kind, plan, customer, extras).await?]
             }

@@ -342,7 +342,9 @@ impl World {
             (self.rows(index, "royalties").await, self.rows(index, "invoice").await);
         let billed = [0, 1].map(|customer| {
             let is_own = |it: &&Value| {
-                it["customer"] == format!("customer-{customer}") && !it["amount"].is_null()
+                it["customer"] == format!("customer-{customer}")
+                    && !it["amount"].is_null()
+                    && self.model.must_report(index, it["royalty"].as_u64().unwrap())
             };
             let (own, lines) = (royalties.iter().filter(is_own), invoice.iter().filter(is_own));
             let billed =

@@ -152,6 +152,8 @@ pub(super) struct Model {
     /// The customers of the first vendor's reseller.
     pub resold: BTreeSet<usize>,
     pub was_restored: bool,
+    /// Whether servers also report the use that costs nothing. By default they need not.
+    pub sends_all_reports: bool,
     pub changes: super::turnover::Changes,
 }
 
@@ -559,9 +561,17 @@ impl Model {
         }
     }
 
+    /// Whether the portal must learn of a ticket's use at this royalty.
+    pub(super) fn must_report(&self, index: usize, royalty: u64) -> bool {
+        royalty > 0 || self.sends_all_reports || self.sales[index].kind != Kind::Server
+    }
+
     fn charge(&mut self, index: usize, item: usize, units: u64) {
         let sale = &self.sales[index];
-        let charge = self.charges.entry((index, sale.customer)).or_default();
-        *charge = (charge.0 + units, charge.1 + units * self.prices[sale.vendor()][item]);
+        let royalty = self.prices[sale.vendor()][item];
+        if self.must_report(index, royalty) {
+            let charge = self.charges.entry((index, sale.customer)).or_default();
+            *charge = (charge.0 + units, charge.1 + units * royalty);
+        }
     }
 }

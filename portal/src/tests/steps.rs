@@ -130,6 +130,8 @@ pub(super) enum Step {
     Resell(usize),
     /// The shop gets a new API key, and its old one is deleted.
     NewShopKey,
+    /// Servers report more than by default. It comes before any use.
+    SendAllReports,
     // A customer, a person and perhaps a machine.
     Invite(usize, usize),
     RemoveUser(usize, usize),
@@ -190,7 +192,11 @@ pub(super) fn script(seed: u64) -> Vec<Step> {
     }
     // What no step has reached shows in the second year.
     script.push(Step::Days(370));
-    super::turnover::add_steps(script, seed)
+    let mut script = super::turnover::add_steps(script, seed);
+    if seed / 4 % 3 == 1 {
+        script.insert(0, Step::SendAllReports);
+    }
+    script
 }
 
 /// One subscription, with only the steps that change its bill. They seldom meet in other scripts.

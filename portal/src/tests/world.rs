@@ -93,7 +93,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) async fn new() -> Self {
-        let Flags { global, reports } = Flags::parse_from(["trine", "--json", "--send-reports"]);
+        let Flags { global, reports } = Flags::parse_from(["trine", "--json"]);
         let (console, world) = (
             admin::terminal::Console::of_process(true),
             admin::world::World {
@@ -243,6 +243,11 @@ impl World {
             let clusters = self.hosting.keys().copied().filter(|_| *number == 0);
             vendor.work(&clusters.collect::<Vec<_>>(), checks).await;
         }
+    }
+
+    pub(super) fn send_all_reports(&mut self) {
+        self.reports = Flags::parse_from(["trine", "--send-reports"]).reports;
+        self.model.sends_all_reports = true;
     }
 
     /// Does what a single server or an application does by itself.
