@@ -23,8 +23,8 @@ mod terms;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use admin::call::Call;
 use admin::connection::Connection;
 use admin::context::Target;
 use axum::Router;
@@ -65,10 +65,8 @@ impl Config {
 ///
 /// # Errors
 /// The credentials or the certificate directory cannot be read.
-pub async fn build(
-    config: Config,
-    clock: fn() -> SystemTime,
-) -> Result<(Router, LinkKey), Failure> {
+pub async fn build(config: Config, call: &Call) -> Result<(Router, LinkKey), Failure> {
+    let clock = call.world.wall;
     let connection = Connection::to(config.target).await?;
     let identity = admin::certificates::own(&connection.target).and_then(|own| own.identity.ok());
     let identity = identity.filter(|it| it.role() == pki::Role::Operator).ok_or_else(|| {
@@ -85,7 +83,7 @@ pub async fn build(
     };
     let app = App {
         connection,
-        clock,
+        call: call.without_progress(),
         pki: config.pki,
         conditions: conditions::Monitor::new(config.balancers.clone(), config.thresholds),
         monitor: health::Monitor::new(config.balancers),
@@ -110,7 +108,7 @@ pub async fn build(
 /// The state that all pages share.
 struct App {
     connection: Connection,
-    clock: fn() -> SystemTime,
+    call: Call,
     pki: Option<PathBuf>,
     conditions: conditions::Monitor,
     monitor: health::Monitor,
@@ -148,8 +146,7 @@ impl App {
     }
 
     fn now_ms(&self) -> i64 {
-        let since = (self.clock)().duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+        self.call.world.wall_time().0
     }
 }
 

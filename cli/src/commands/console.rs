@@ -153,7 +153,7 @@ pub(super) async fn start(
     tls: Option<Tls>,
 ) -> Result<(Started, impl Future<Output = Infallible> + use<>), Failure> {
     let (url, print_link) = (config.address.to_string(), config.oidc.is_none());
-    let (router, key) = trine_console::build(config, call.world.wall).await?;
+    let (router, key) = trine_console::build(config, call).await?;
     let key_file = KeyFile::create(&key).inspect_err(|error| {
         call.console.progress(format_args!("warning: `trine console link` will not work: {error}"));
     });

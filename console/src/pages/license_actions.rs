@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use admin::sync::report_before_removal;
 use axum::Extension;
 use axum::extract::{Path, State};
 use axum::response::Redirect;
 use license::product::LicenseId;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 use web::{Page, Problem, Visitor};
 use wire::v2::LicenseTerms;
 
@@ -48,6 +51,11 @@ pub(super) async fn remove(
     Extension(visitor): Extension<Visitor>,
     Path(license): Path<String>,
 ) -> Result<Redirect, Problem> {
+    let ids = [LicenseId::parse(&license).map_err(Problem::not_found)?];
+    let (own, runtime) = (Arc::clone(&app), Handle::current());
+    // The sync's future is not `Send`.
+    let report = move || runtime.block_on(report_before_removal(&own.call, &own.connection, &ids));
+    spawn_blocking(report).await.expect("the sync does not panic").map_err(problem)?;
     let id = &license;
     app.change(&visitor, |it| async move { it.remove_license(id).await }).await.map_err(problem)?;
     Ok(visitor.done(PATH, format!("License {license} is removed.")))

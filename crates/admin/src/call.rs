@@ -21,6 +21,13 @@ pub struct Call {
     pub world: World,
 }
 
+impl Call {
+    /// For a server's own work: progress lines would break the format of its log.
+    pub fn without_progress(&self) -> Self {
+        Self { console: Console::of_process(true), ..self.clone() }
+    }
+}
+
 /// Prints a command's failure, and returns its exit code.
 pub fn finish(result: Result<Exit, Failure>, console: Console) -> ExitCode {
     // A server must exit even if nobody reads its log, so that it is restarted.

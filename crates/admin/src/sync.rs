@@ -2,6 +2,7 @@
 
 mod item_change;
 mod refills;
+mod removal;
 mod reports;
 mod schedule;
 mod settings;
@@ -18,6 +19,7 @@ use serde::Serialize;
 use trine_activation::{Contact, File, Offer, Portal, printable};
 use wire::v2::Validity;
 
+pub use self::removal::report_before_removal;
 pub use self::schedule::Schedule;
 pub use self::settings::{ReportArgs, SyncArgs, notice, settings_of};
 use crate::activation::{self, Root};
@@ -125,10 +127,7 @@ pub async fn sync_all(
     let recorded = firms.into_iter().filter_map(|it| it.portal).map(|it| (it.url, it.ca));
     let mut all = None::<Outcome>;
     for (url, ca) in BTreeSet::from_iter(recorded) {
-        let synced = async {
-            let portal = Portal::new(&url, Some(ca.as_str()).filter(|it| !it.is_empty()), None)?;
-            sync(call, connection, &portal, allowed).await
-        };
+        let synced = async { sync(call, connection, &open_portal(&url, &ca)?, allowed).await };
         let failed = |failure| Outcome { failure: Some(failure), ..Outcome::default() };
         let (one, all) = (synced.await.unwrap_or_else(failed), all.get_or_insert_default());
         all.licenses.extend(one.licenses);
@@ -136,6 +135,10 @@ pub async fn sync_all(
         all.failure = all.failure.take().or(one.failure);
     }
     Ok(all)
+}
+
+fn open_portal(url: &str, ca: &str) -> Result<Portal, Failure> {
+    Portal::new(url, Some(ca).filter(|it| !it.is_empty()), None)
 }
 
 /// Syncs with one portal. A restored portal learns from the receipts, and is then asked again.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use admin::call::Call;
 use admin::connection::Connection;
 use admin::sync::{self, RETRY_AFTER, ReportArgs, Schedule};
-use admin::terminal::Console;
 use common::failure::Failure;
 use ledger::Ledger;
 use node::server::host::Local;
@@ -47,8 +46,7 @@ pub(crate) async fn repeat(
     every: Duration,
     connect: impl AsyncFn() -> Result<Connection, Failure>,
 ) -> Infallible {
-    // Progress lines would break the format of the log.
-    let call = Call { console: Console::of_process(true), ..call.clone() };
+    let call = call.without_progress();
     let mut schedule = Schedule::default();
     loop {
         let (connection, mut pause) = (connect().await, every);

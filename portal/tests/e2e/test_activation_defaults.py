@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 import requests
+from console_browser import csrf, http, new_link
 from portal_fixtures import Portal
 
 from conftest import Cluster, eventually, free_port, port_block, read_json
@@ -216,6 +217,30 @@ def test_only_licenses_that_are_billed_by_use_are_reported(world):
     site.use("run", moving["product"], "--count", 2, "--", "sleep", 2)
     site.run("license", "deactivate", moving["code"], "--portal", world.portal.url, "--yes")
     assert world.invoiced(moving) >= 2
+
+
+def test_a_removal_sends_the_last_report_first(world):
+    site = Site(world, "office").serve()
+    plain, units, kept = site.buy(), site.buy(PRICE, units=100), site.buy(PRICE, units=100)
+    overdraft = site.buy(seats=1, overdraft=1)
+    site.use("units", "consume", units["product"], 5)
+    site.run("license", "remove", units["license"], "--yes")
+    assert world.invoiced(units) == 5
+    site.use("run", overdraft["product"], "--count", 2, "--", "sleep", 2)
+    console = site.start("--json", "console", "--listen", "127.0.0.1:0", cwd=site.home)
+    url, browser = read_json(console.stdout)["url"], http()
+    token = csrf(browser.get(new_link(site, url)))
+    page = browser.post(f"{url}/licenses/{overdraft['license']}/remove", {"csrf": token})
+    assert "is removed" in page.text
+    assert world.invoiced(overdraft) >= 2
+
+    world.portal.stop()
+    refusal = site.run("license", "remove", plain["license"], kept["license"], "--yes", code=4)
+    assert "nothing is removed" in refusal.stderr and "--without-report" in refusal.stderr
+    assert site.can_start(plain)
+    site.run("license", "remove", plain["license"], "--yes")
+    site.run("license", "remove", kept["license"], "--yes", "--without-report")
+    assert not site.can_start(plain) and not site.can_start(kept)
 
 
 def test_the_leader_reaches_the_portal_through_a_proxy(world):

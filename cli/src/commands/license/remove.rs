@@ -14,7 +14,8 @@ use super::{Call, batch, parse_license};
 ///
 /// The license stops granting at once. Each held seat moves to another license of the
 /// product, or ends at its deadline. Install the same file to bring the license back;
-/// that resets no serial, date or withdrawn share.
+/// that resets no serial, date or withdrawn share. If the server sends reports to the
+/// vendor's portal, the use up to now is reported first.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -24,6 +25,9 @@ pub(super) struct Remove {
     /// License ids: FIRM:PRODUCT:TMR
     #[arg(value_name = "LICENSE", value_parser = parse_license, required = true)]
     licenses: Vec<LicenseId>,
+    /// Do not send a last report, for example because the portal no longer exists
+    #[arg(long)]
+    without_report: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -38,6 +42,9 @@ impl Remove {
                 "Holders of license {which} lose their seats unless another license has room.\nRemove it?"
             );
             call.console.confirm(&question, "add --yes to confirm")?;
+        }
+        if !self.without_report {
+            admin::sync::report_before_removal(call, connection, &self.licenses).await?;
         }
         let remove = async |id: &String| {
             let reply = connection.operator().remove_license(id).await;
