@@ -57,10 +57,11 @@ impl Reporter {
     }
 
     /// Forgets whether the last check found the virtual IP, because the VRRP state has changed.
+    /// keepalived may hang before its first check, so its silence counts from now.
     pub(crate) fn state_changed(&self) {
-        if let Some((at, found)) = &mut *self.check() {
-            (*at, found.holds_ip) = (Instant::now(), None);
-        }
+        let mut check = self.check();
+        let last = check.map(|(_, found)| found).unwrap_or_default();
+        *check = Some((Instant::now(), Check { holds_ip: None, ..last }));
     }
 
     /// Returns the state that keepalived has `reported`, unless its checks contradict it.

@@ -113,6 +113,15 @@ async fn a_keepalived_that_has_lost_its_interface_counts_as_faulty() {
 }
 
 #[tokio::test]
+async fn a_keepalived_that_hangs_before_its_first_check_counts_as_down() {
+    let nodes = three_nodes().await;
+    let (mut keepalived, balancer) = FakeKeepalived::start(&nodes).await;
+    keepalived.notify("INSTANCE \"trine\" BACKUP 150\n").await;
+    eventually(async || balancer.metric(r#"vrrp{standing="backup"}"#).await == 1.0).await;
+    eventually(async || balancer.metric(r#"vrrp{standing="unknown"}"#).await == 1.0).await;
+}
+
+#[tokio::test]
 async fn status_and_metrics_show_the_vrrp_state_from_keepalived() {
     let nodes = three_nodes().await;
     set_reports(&nodes, 7, Some(1), true);
