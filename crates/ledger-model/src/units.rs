@@ -50,10 +50,11 @@ impl Model {
         let is_timely = (self.clock..=self.clock + NOT_AFTER_MAX_MS).contains(&not_after);
         match self.consumptions.get(&id).filter(|it| self.clock <= it.not_after + REMEMBER_MS) {
             Some(known) if known.asked != asked => return Said::Refused("id_reused"),
-            Some(known)
-                if known.said == Said::Done || not_after <= known.not_after || !is_timely =>
-            {
-                return known.said.clone();
+            Some(known) if not_after <= known.not_after || !is_timely => return known.said.clone(),
+            // The id is remembered from its latest attempt on.
+            Some(known) if known.said == Said::Done => {
+                self.consumptions.insert(id, Consumption { not_after, ..known.clone() });
+                return Said::Done;
             }
             _ if not_after < self.clock => return Said::Refused("too_late"),
             _ if !is_timely => return Said::Refused("too_far_ahead"),

@@ -737,6 +737,17 @@ fn an_expiry_ends_no_wait_while_a_license_is_unsigned() {
     }
 }
 
+/// The third attempt comes over a day after the first, and within a day of the second.
+#[test]
+fn a_retry_of_a_consumption_keeps_its_id_for_another_day() {
+    let consume =
+        || vec![Op::Consume { id: 5, product: 0, units: 4, ahead: 0, roots: Default::default() }];
+    let wait = || entry(0, 0b111, vec![]);
+    let first = vec![entry(0, 0b111, consume()), entry(2_999, 0b111, vec![])];
+    let retry = vec![entry(2_500, 0b111, vec![]), entry(2_501, 0b111, consume())];
+    compare_restore(Level::SEVEN, None, false, &[first, vec![wait()], retry, vec![wait()]]);
+}
+
 /// Of five seats, two are reserved and one is on an unsigned license. A request for four waits.
 #[test]
 fn a_policy_or_status_change_but_no_release_ends_a_wait_while_a_license_is_unsigned() {
