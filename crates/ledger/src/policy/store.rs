@@ -171,7 +171,7 @@ impl Ledger {
         self.evaluate_policy_for_all();
         self.merge_requesters(entry);
         self.merge_named_users(entry);
-        self.mark_all_queues(entry);
+        self.mark_queues_for_policy(entry);
     }
 
     /// Returns the firm of a product's licenses, if the policy has any rule for a vendor.
@@ -210,7 +210,7 @@ impl Ledger {
         let is_used = pool.is_some_and(|pool| !(pool.leases.is_empty() && pool.queue.is_empty()));
         if is_used && self.vendor_for_rules(&product) != before {
             self.evaluate_policy_for_all();
-            self.mark_all_queues(entry);
+            self.mark_queues_for_policy(entry);
         }
     }
 

@@ -53,6 +53,14 @@ impl Ledger {
         }
     }
 
+    /// Like [`Self::mark_all_queues`]. From level 7 it also does so during a grant freeze, in which
+    /// running programs and the products that have opened are served.
+    pub(crate) fn mark_queues_for_policy(&mut self, entry: &mut Entry) {
+        if self.hands_on() || (self.level() >= Level::SEVEN && !self.withholds()) {
+            self.index.queued.iter().for_each(|product| entry.rechecks.mark_all_waiters(product));
+        }
+    }
+
     /// Marks queues for a recheck after a lease has left its pools. Returns the seats that it
     /// freed.
     pub(crate) fn mark_lease_removed(

@@ -748,6 +748,23 @@ fn a_retry_of_a_consumption_keeps_its_id_for_another_day() {
     compare_restore(Level::SEVEN, None, false, &[first, vec![wait()], retry, vec![wait()]]);
 }
 
+#[test]
+fn a_policy_change_during_the_freeze_reaches_a_waiting_survivor() {
+    let mut survivor = wait_for(2, 4);
+    if let Op::Acquire { rank, .. } = &mut survivor {
+        *rank = Rank::Running;
+    }
+    let step = |asked| entry(0, 0b111, asked);
+    let before =
+        vec![step(vec![Op::Update { edition: 15 }]), step(vec![wait_for(0, 1), wait_for(1, 1)])];
+    let frozen = vec![
+        step(vec![Op::Update { edition: 7 }]),
+        step(vec![survivor]),
+        step(vec![Op::SignAll, Op::Reserve([2, 2])]),
+    ];
+    compare_restore(Level::SEVEN, None, false, &[before, frozen, Vec::new(), Vec::new()]);
+}
+
 /// Of five seats, two are reserved and one is on an unsigned license. A request for four waits.
 #[test]
 fn a_policy_or_status_change_but_no_release_ends_a_wait_while_a_license_is_unsigned() {
