@@ -6,8 +6,7 @@ import time
 
 import pytest
 from agent_support import tokens
-from local_support import User, Vendor, at, echoes
-from test_credentials import FAKETIME
+from local_support import FAKETIME, User, Vendor, at, echoes
 from test_ctrlx import APP, BASE, DAY, OPERATOR, Device
 
 from conftest import eventually

@@ -4,13 +4,19 @@ import json
 import os
 import subprocess
 from contextlib import contextmanager
+from pathlib import Path
 
 from conftest import TRINE
 
+FAKETIME = str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")))
+
 
 def at(offset):
-    """A command prefix that moves the wall clock, such as `+3d`."""
-    return ["faketime", "--exclude-monotonic", "-f", offset]
+    """A command prefix that moves the wall clock, such as `+3d`.
+
+    The `faketime` command fails if a killed process with the same id has left its semaphore.
+    """
+    return ["env", f"LD_PRELOAD={FAKETIME}", f"FAKETIME={offset}", "FAKETIME_DONT_FAKE_MONOTONIC=1"]
 
 
 class User:

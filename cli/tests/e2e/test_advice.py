@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from test_credentials import FAKETIME
+from local_support import FAKETIME
 from test_plan import NODES, Site
 
 from conftest import eventually

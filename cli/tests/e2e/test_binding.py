@@ -8,6 +8,7 @@ import subprocess
 
 import pytest
 from hosts import Machine
+from local_support import at
 
 from conftest import TRINE, eventually, port_block
 
@@ -99,7 +100,7 @@ def test_added_disks_do_not_displace_the_first(site):
 
 def test_a_first_use_in_the_future_is_not_believed(site):
     site.activate("--trial", "10d")
-    future = [*USER, "faketime", "-f", "+3000d"]
+    future = [*USER, *at("+3000d")]
     site.serves(who=future)
     site.request(who=future)
     site.issue("--product", "cad")

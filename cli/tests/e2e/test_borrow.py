@@ -8,14 +8,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from local_support import at
 
 from conftest import TRINE, eventually
 
 OFFLINE = ["unshare", "--map-root-user", "--net"]
-
-
-def at(offset):
-    return ["faketime", "--exclude-monotonic", "-f", offset]
 
 
 def through(cluster, wrapper, *args):

@@ -13,11 +13,11 @@ from pathlib import Path
 import pexpect
 import pytest
 from console_browser import http
+from local_support import FAKETIME
 from test_plan import NODES, Site
 
 from conftest import TRINE, eventually
 
-FAKETIME = str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")))
 CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----\n", re.S)
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 import test_plan
+from local_support import at
 from test_backup import back_up, form, take_a_seat
 from test_plan import contents
 
@@ -62,7 +63,7 @@ def verdicts(result):
 
 
 def later(days):
-    return ["faketime", "-m", "--exclude-monotonic", "-f", f"+{days}d"]
+    return at(f"+{days}d")
 
 
 def traced(log, *flags):

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from console_browser import http
 from hosts import Machine
+from local_support import FAKETIME, at
 
 from conftest import TRINE, Cluster, eventually, port_block, read_json
 
@@ -223,7 +224,7 @@ def test_bad_input_creates_no_server(site):
 def test_certificates_follow_the_years_and_the_address(site):
     offset = site.home / "offset"
     clock = {
-        "LD_PRELOAD": str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
+        "LD_PRELOAD": FAKETIME,
         "FAKETIME_TIMESTAMP_FILE": str(offset),
         "FAKETIME_CACHE_DURATION": "1",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
@@ -467,7 +468,7 @@ def test_a_short_start_with_the_clock_ahead_ends_no_license(site):
     site.set_up()
     until = time.strftime("%F", time.gmtime(time.time() + 10 * 86_400))
     site.license("term", "--seats", 1, "--hosting", "server", "--expiration", until)
-    site.prefix = ["faketime", "-m", "--exclude-monotonic", "-f", "+30d"]
+    site.prefix = at("+30d")
     site.serve()
     eventually(lambda: not site.json("license", "show", "term")["licenses"][0]["serving"])
     assert site.error("acquire", "term")["reason"] == "LICENSE_EXPIRED"

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from local_support import at
 from portal_fixtures import Portal, postgres_server, psql
 
 from conftest import eventually, free_port
@@ -106,7 +107,7 @@ def test_only_the_cas_in_sslrootcert_count_as_for_psql(server, mode):
     # PostgreSQL's manual begins with a self-signed certificate.
     for days_ago in (0, 40):
         words = f"req -x509 -days 30 {SUBJECT} -key server.key -out server.crt"
-        server.openssl(words, via=["faketime", "-f", f"-{days_ago}d"])
+        server.openssl(words, via=at(f"-{days_ago}d"))
         server.reload()
         assert not server.connects(query)
         assert server.connects(f"sslmode={mode}&sslrootcert=server.crt") == (days_ago == 0)
