@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from statistics import median
+from uuid import uuid4
 
 from agent_support import Agent
 from test_servers import credentials
@@ -27,7 +28,9 @@ def test_calls(cluster: Cluster, tmp_path: Path) -> None:
 
     calls: dict[str, Callable[[Agent], object]] = {
         "pair": lambda agent: agent.release(agent.acquire("cad")),
-        "consume": lambda agent: agent.call(200, "POST", "/v1/products/cad/consume", {"units": 1}),
+        "consume": lambda agent: agent.call(
+            200, "POST", "/v1/products/cad/consume", {"units": 1}, {"Idempotency-Key": uuid4().hex}
+        ),
         "products": lambda agent: agent.call(200, "GET", "/v1/products"),
     }
     cluster.license("cad", "--seats", 100, "--units", 100_000)

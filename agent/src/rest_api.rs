@@ -62,10 +62,7 @@ impl Backend for RestApi {
 
     async fn consume(&self, context: &Extensions, request: Consume) -> Result<u64, Problem> {
         let (leases, caller) = (&self.0, Caller::of(context));
-        let id = match request.key {
-            Some(key) => key.request_id(&caller.scope_of_units()),
-            None => leases.client.mint().0,
-        };
+        let id = request.key.request_id(&caller.scope_of_units());
         let call = Call::Consume(v2::ConsumeRequest {
             id: id.to_be_bytes().to_vec(),
             product: request.product,

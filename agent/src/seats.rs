@@ -264,7 +264,8 @@ impl Seats {
         let heard = Arc::clone(&place);
         let acquire = acquire.on_place(move |place| *lock(&heard) = place);
         let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(async move {
-            let result = acquire.wait(wait).and_all([]).send().await;
+            // The caller must learn of an outage, instead of seeming to be in a queue.
+            let result = acquire.wait(wait).retry(|_| false).and_all([]).send().await;
             seats.decide(&leases, result);
         })));
         let began = self.uptime.millis();
@@ -293,6 +294,7 @@ impl Seats {
                 entries.get_mut(id).filter(|it| matches!(it.state, State::Waiting { .. }));
             match (waiting, seat) {
                 (Some(entry), Ok(Some(seat))) => {
+                    seat.set_recovery(Recovery::Once);
                     entry.token = if entry.token == 0 { seat.token() } else { entry.token };
                     entry.deadline = self.uptime.millis() + ttl_ms(&entry.request, &seat);
                     self.saved.write(&entry.request, position, entry.token, &seat);

@@ -6,6 +6,7 @@ pub(crate) mod check;
 pub mod content;
 mod order;
 mod plan;
+pub(crate) mod rule;
 pub(crate) mod search;
 pub(crate) mod seat;
 pub(crate) mod state;

@@ -14,7 +14,7 @@
 //! # let options = cluster.options();
 //! let client = Client::connect(options).await?;
 //!
-//! let seat = client.acquire("cad-pro").wait(Duration::from_secs(30)).reacquire().send().await?;
+//! let seat = client.acquire("cad-pro").wait(Duration::from_secs(30)).send().await?;
 //! println!("seat {} of license {}", seat.token(), seat.grant().license);
 //!
 //! while seat.until_usable().await.is_ok() {
@@ -114,14 +114,16 @@ pub use api::{borrow, join, local, sign_in};
 pub use keeper::check::Explanation;
 pub use keeper::content;
 #[doc(hidden)]
-pub use keeper::seat::Resumed;
+pub use keeper::rule::{PauseClock, Served, Verdict};
 pub use keeper::seat::{Loss, Seat, Standing};
+#[doc(hidden)]
+pub use keeper::seat::{Resumed, inherited::Inherited};
 pub use keeper::state::Details;
 #[doc(hidden)]
 pub use keeper::state::Recovery;
 pub use keeper::units::Consume;
 #[doc(hidden)]
-pub use sources::server::attempt;
+pub use sources::server::{attempt, pending_releases::ReleaseNote};
 pub use stores::credentials;
 pub use transport::connect;
 pub use transport::options::Options;

@@ -107,7 +107,6 @@ impl Sources {
             not_after_ms,
             on_place,
             on_freeze,
-            on_outage: None,
             servers: None,
             answers: None,
         }

@@ -10,6 +10,7 @@ pub(crate) mod join_code;
 pub(crate) mod lease;
 pub(crate) mod log;
 pub mod observe;
+pub(crate) mod places;
 pub mod proof;
 pub(crate) mod protocol;
 pub(crate) mod proxy;

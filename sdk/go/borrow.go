@@ -26,7 +26,7 @@ func (c *Client) Borrow(ctx context.Context, request Request, period time.Durati
 	if err != nil {
 		return err
 	}
-	native, err := request.native(nil, c.features)
+	native, err := request.native(nil, c)
 	if err != nil {
 		return err
 	}

@@ -53,6 +53,8 @@ type Client struct {
 	self *Client
 	// The feature bits that requests need, by product in lower case.
 	features map[string]uint32
+	// How long a seat may be overdue, or zero.
+	pauseLimit time.Duration
 }
 
 // NewClient reads the credentials and creates a client, which connects on first use.

@@ -37,7 +37,7 @@ type Request struct {
 	Wait time.Duration
 	// TTL is how long a seat stays taken after a crash: 1 s to 24 h, 30 s by default.
 	TTL time.Duration
-	// Reacquire makes a seat whose lease has ended, as after a sleep, queue for a new one.
+	// Reacquire lets a seat come back from a pause with other features.
 	Reacquire bool
 	// Holder is the label that operators see.
 	Holder string
@@ -62,6 +62,14 @@ func (c *Client) WithFeatures(product string, bits uint32) *Client {
 	return &view
 }
 
+// WithPauseLimit is like [Client.WithFeatures], for seats that are lost once they have been overdue
+// for this long. Zero, the default, means no limit.
+func (c *Client) WithPauseLimit(limit time.Duration) *Client {
+	view := *c
+	view.pauseLimit = limit
+	return &view
+}
+
 // Acquire acquires a seat. The context applies to this call only, and not to the seat.
 func (c *Client) Acquire(ctx context.Context, request Request) (*Seat, error) {
 	seats, err := c.AcquireAll(ctx, request)
@@ -73,7 +81,7 @@ func (c *Client) Acquire(ctx context.Context, request Request) (*Seat, error) {
 
 // AcquireAll acquires the request's product and up to 63 more, all or none.
 func (c *Client) AcquireAll(ctx context.Context, request Request, more ...Item) (Seats, error) {
-	native, err := request.native(more, c.features)
+	native, err := request.native(more, c)
 	if err != nil {
 		return nil, err
 	}
@@ -112,9 +120,10 @@ func (c *Client) AcquireAll(ctx context.Context, request Request, more ...Item) 
 }
 
 // native builds the library's request. A setter's failure is returned by the call that uses it.
-func (r *Request) native(more []Item, needed map[string]uint32) (*C.trine_request, error) {
+func (r *Request) native(more []Item, c *Client) (*C.trine_request, error) {
 	wait, badWait := milliseconds("Wait", r.Wait)
 	ttl, badTTL := milliseconds("TTL", r.TTL)
+	limit, badLimit := milliseconds("the pause limit", c.pauseLimit)
 	var badCount error
 	count := func(count int) C.uint32_t {
 		if count < 0 || int64(count) > math.MaxUint32 {
@@ -122,7 +131,7 @@ func (r *Request) native(more []Item, needed map[string]uint32) (*C.trine_reques
 		}
 		return C.uint32_t(max(count, 1))
 	}
-	features := func(product string) C.uint32_t { return C.uint32_t(needed[strings.ToLower(product)]) }
+	features := func(product string) C.uint32_t { return C.uint32_t(c.features[strings.ToLower(product)]) }
 
 	request := C.trine_request_new(text(r.Product))
 	C.trine_request_set_count(request, count(r.Count))
@@ -130,6 +139,9 @@ func (r *Request) native(more []Item, needed map[string]uint32) (*C.trine_reques
 	C.trine_request_set_features(request, features(r.Product))
 	C.trine_request_set_wait_ms(request, wait)
 	C.trine_request_set_reacquire(request, C.bool(r.Reacquire))
+	if c.pauseLimit != 0 {
+		C.trine_request_set_pause_limit_ms(request, limit)
+	}
 	if ttl != 0 {
 		C.trine_request_set_ttl_ms(request, ttl)
 	}
@@ -156,7 +168,7 @@ func (r *Request) native(more []Item, needed map[string]uint32) (*C.trine_reques
 		C.trine_request_add_alternative_with_features(
 			request, text(item.Product), count(item.Count), text(item.Version), features(item.Product))
 	}
-	if err := cmp.Or(badWait, badTTL, badCount); err != nil {
+	if err := cmp.Or(badWait, badTTL, badLimit, badCount); err != nil {
 		C.trine_request_free(request)
 		return nil, err
 	}

@@ -291,9 +291,9 @@ def test_a_key_has_one_effect(cluster, agent):
         ended = agent.acquire("once", 410, key, count=2, also=[{"product": "demo"}])
         assert ended["outcome"] == outcome
     cluster.run("units", "consume", "once", 7, env=agent.env())
-    for headers, outcome in (None, "refused"), ({"Idempotency-Key": "job-2"}, "not-done"):
-        exhausted = agent.call(409, "POST", "/v1/products/once/consume", {"units": 1}, headers)
-        assert exhausted["outcome"] == outcome
+    consume = ("POST", "/v1/products/once/consume", {"units": 1})
+    assert agent.call(422, *consume)["field"] == "Idempotency-Key"
+    assert agent.call(409, *consume, {"Idempotency-Key": "job-2"})["outcome"] == "not-done"
 
 
 def test_a_refusal_outlasts_a_restart_and_then_expires(cluster, agent):
@@ -396,6 +396,13 @@ def test_a_failed_start_names_the_cause_and_harms_nothing(cluster, agent):
     assert "version 2" in error(2, "--listen", "0")
     agent.process.send_signal(signal.SIGHUP)
     agent.call(200, "GET", "/v1/products")
+
+
+def test_a_sidecar_refuses_to_serve_its_whole_node(cluster):
+    pod = cluster.app_env | {"TRINE_NODE_IP": "10.0.0.5", "TRINE_POD_IP": "10.244.1.7"}
+    Agent(cluster, "sidecar", env=pod).call(200, "GET", "/v1/products")
+    refusal = cluster.run("agent", env=pod | {"TRINE_POD_IP": "10.0.0.5"}, code=2).stderr
+    assert "hostNetwork" in refusal and "credentials file" in refusal
 
 
 def test_the_agent_starts_without_a_cluster_and_stops_cleanly(cluster):

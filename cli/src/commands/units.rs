@@ -46,7 +46,7 @@ enum Action {
 Examples:
   trine units consume render 25
   trine units consume render 25 --id render-job-4711
-  trine units consume render 25 --vendor-root vendor.root --require-proof")]
+  trine units consume render 25 --vendor-root vendor.root")]
 #[command(mut_arg("vendor_root", |it| it.help(
     "Use only the licenses under this vendor's root; repeat to accept several"
 )))]
@@ -62,9 +62,12 @@ struct Consume {
     id: Option<LeaseId>,
     #[command(flatten)]
     pinned: Pinned,
-    /// Fail without a proof; a server that cannot give one charges nothing
+    /// Fail without a proof, which is the default; a server that cannot give one charges nothing
     #[arg(long, requires = "vendor_root")]
     require_proof: bool,
+    /// Accept a charge that the server cannot prove
+    #[arg(long, requires = "vendor_root", conflicts_with = "require_proof")]
+    allow_unproved: bool,
     #[command(flatten)]
     requester: Requester,
 }
@@ -124,13 +127,13 @@ async fn list(call: &Call, account: Option<&AccountName>) -> Result<(), Failure>
 
 impl Consume {
     async fn run(self, call: &Call) -> Result<(), Failure> {
-        let Self { product, units, id, pinned, require_proof, requester } = self;
+        let Self { product, units, id, pinned, allow_unproved, requester, .. } = self;
         let connection = connect(call, &pinned, &[], &[]).await?;
         let is_pinned = !pinned.roots()?.is_empty();
         let id = id.unwrap_or_else(|| connection.client.mint());
         let mut request = connection.client.consume(&product, units).id(id);
-        if require_proof {
-            request = request.require_proof();
+        if allow_unproved {
+            request = request.allow_unproved();
         }
         if let Some(user) = requester.user {
             request = request.user(user);
@@ -164,7 +167,7 @@ impl Consume {
         call.console.result(&consumed, |page| {
             page.line(format_args!("Units of {product}: {units} consumed, {remaining} remaining"));
             if is_pinned && !proved {
-                page.line("The charge has no proof. To insist on one, add --require-proof.");
+                page.line("The charge has no proof.");
             }
         })
     }

@@ -1,14 +1,18 @@
 """`scancel` and `systemctl stop` with the real managers. It needs root, `slurmd` and cgroups."""
 
 import os
+import re
 import shlex
 import socket
 import subprocess
+import sys
+import time
 import uuid
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
+import requests
 from run_support import SUBJECT
 
 from conftest import TRINE, eventually, free_port
@@ -95,14 +99,53 @@ def systemd(cluster):
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_systemctl_stop_lets_a_job_save_and_leaves_no_failed_unit(systemd, tmp_path, name):
-    units = Path(systemd("sh", "-c", "echo $XDG_RUNTIME_DIR").strip()) / "systemd/user"
-    units.mkdir(exist_ok=True)
-    (units / "job.service").write_text(
-        f"[Service]\nWorkingDirectory={tmp_path}\nExecStart={COMMANDS[name]}\nSuccessExitStatus=7\n"
-    )
-    systemd("systemctl", "--user", "daemon-reload")
+    lines = f"WorkingDirectory={tmp_path}\nExecStart={COMMANDS[name]}\nSuccessExitStatus=7"
+    install(systemd, "job.service", f"[Service]\n{lines}\n")
     systemd("systemctl", "--user", "start", "job")
     eventually((tmp_path / "pid").exists)
     systemd("systemctl", "--user", "stop", "job")
     assert has_saved(tmp_path)
     assert systemd("systemctl", "--user", "is-active", "job") == "inactive\n"
+
+
+def install(systemd, name, text):
+    units = Path(systemd("sh", "-c", "echo $XDG_RUNTIME_DIR").strip()) / "systemd/user"
+    units.mkdir(exist_ok=True)
+    (units / name).write_text(text)
+    systemd("systemctl", "--user", "daemon-reload")
+
+
+def test_the_manuals_unit_waits_for_its_seat_and_serves_its_socket(cluster, systemd, tmp_path):
+    page = (Path(__file__).parents[3] / "docs/integrate/services.md").read_text()
+    unit = page.split("```ini\n")[1].split("```")[0].replace("/srv/shop", str(tmp_path))
+    unit = unit.replace("/usr/bin/trine", str(TRINE)).replace("/usr/bin/", f"{sys.executable} -m ")
+    unit = re.sub("Environment=.*", "TimeoutStartSec=2", unit)
+    (tmp_path / "app.py").write_text(
+        "def application(_, start):\n    start('200 OK', [])\n    return [b'ok']\n"
+    )
+    install(systemd, "shop.service", unit)
+    install(systemd, "shop.socket", f"[Socket]\nListenStream=127.0.0.1:{(port := free_port())}\n")
+    taken = cluster.json("acquire", "demo:50")
+    systemd("systemctl", "--user", "start", "--no-block", "shop.socket", "shop.service")
+    time.sleep(5)
+    assert systemd("systemctl", "--user", "is-active", "shop") == "activating\n"
+    cluster.run("release", taken["lease"], "--token", taken["token"])
+    eventually(lambda: systemd("systemctl", "--user", "is-active", "shop") == "active\n")
+    systemd("systemctl", "--user", "reload", "shop")
+    assert requests.get(f"http://127.0.0.1:{port}", timeout=60).text == "ok"
+    systemd("systemctl", "--user", "stop", "shop.socket", "shop")
+    shown = systemd("systemctl", "--user", "show", "shop", "-pActiveState,NRestarts")
+    assert sorted(shown.split()) == ["ActiveState=inactive", "NRestarts=0"]
+
+
+@pytest.mark.parametrize(("beats", "result"), [(20, "success"), (0, "watchdog")])
+def test_the_watchdog_watches_the_program(systemd, tmp_path, beats, result):
+    (tmp_path / "beat").write_text(
+        f"""test $WATCHDOG_PID = $$ || exit 1
+        for _ in $(seq {beats}); do systemd-notify WATCHDOG=1; sleep 0.2; done
+        test {beats} != 0 || exec sleep 99"""
+    )
+    line = f"ExecStart={RUN} sh {tmp_path}/beat"
+    install(systemd, "beat.service", f"[Service]\nWatchdogSec=2\nLimitCORE=0\n{line}\n")
+    systemd("systemctl", "--user", "start", "--wait", "beat")
+    assert systemd("systemctl", "--user", "show", "beat", "-pResult") == f"Result={result}\n"

@@ -46,6 +46,21 @@ def service():
     work()
 
 
+def workers():
+    """Like Celery and gunicorn, it stops its worker by other means than the signal that it got."""
+    role = "worker"
+    for name in ("HUP", "USR1", "TERM"):
+        signal.signal(signal.Signals[f"SIG{name}"], lambda *_, name=name: note(f"{role}-{name}"))
+    if os.fork() == 0:
+        while not os.path.exists("finish"):
+            time.sleep(0.3)
+        sys.exit()
+    role = "main"
+    signal.signal(signal.SIGTERM, lambda *_: (time.sleep(1), Path("finish").touch()))
+    ready()
+    note(f"drained-{os.wait()[1]}")
+
+
 def prompt():
     signal.signal(signal.SIGINT, lambda *_: note("interrupted"))
     ready()
@@ -60,4 +75,4 @@ def prompt():
 
 
 if __name__ == "__main__":
-    {"batch": batch, "service": service, "prompt": prompt}[sys.argv[1]](*sys.argv[2:])
+    globals()[sys.argv[1]](*sys.argv[2:])

@@ -131,6 +131,13 @@ class Manager(Job):
         return code if code >= 0 else 128 - code
 
 
+class Parent(Manager):
+    """Signals only the process that it has started, as Docker and supervisord do."""
+
+    def send(self, name):
+        kill([self.top], name)
+
+
 class Shell(Job):
     """An interactive Bash on a terminal."""
 

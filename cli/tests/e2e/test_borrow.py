@@ -131,10 +131,13 @@ def test_a_program_that_slept_past_the_end_goes_on(cluster):
 def test_an_earlier_waiter_gets_the_seat_when_the_borrow_ends(cluster):
     cluster.license("fair", "--seats", 1, "--borrow", "1h")
     cluster.run("borrow", "fair", "--for", "12s")
-    waiter = cluster.start("acquire", "fair", "--wait", "1m", stderr=subprocess.PIPE)
-    assert "place 1" in waiter.stderr.readline()
-    assert "period is over" in refusal(cluster, "run", "fair", "--", "sleep", 100)
-    assert waiter.wait(60) == 0
+    waiter = cluster.start("--json", "acquire", "fair", "--wait", "1m")
+    eventually(lambda: cluster.json("seats", "fair")["waiting"])
+    process = job(cluster, "fair")
+    seat = json.load(waiter.stdout)
+    assert any("the job is paused" in line for line in process.stderr)
+    cluster.run("release", seat["lease"], "--token", seat["token"])
+    assert "continuing the job" in finish(process)
 
 
 @pytest.mark.failover
@@ -230,7 +233,8 @@ def test_a_program_does_not_move_to_a_lease_with_other_features(cluster):
     cluster.run("borrow", "plans", "--for", "8s")
     # Otherwise the program could rightly move to the seat that its own borrow frees.
     cluster.run("license", "install", revision)
-    assert "period is over" in refusal(cluster, "run", "plans", "--", "sleep", 100)
+    run = ("run", "plans", "--pause-limit", "5s", "--", "sleep", 100)
+    assert "other features" in refusal(cluster, *run)
     eventually(lambda: leases(cluster, "plans") == [])
 
 

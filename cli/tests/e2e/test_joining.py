@@ -40,9 +40,13 @@ def work(site, env, code=0):
 def hold(site, env):
     before = len(site.holders())
     program = ("run", "cad", *pinned(site), "--ttl", "10s", "--", "cat")
-    holder = site.start(*program, env=env, stdin=subprocess.PIPE)
+    holder = site.start(*program, env=env, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
     eventually(lambda: len(site.holders()) > before)
     return holder
+
+
+def is_paused(holder):
+    return any("the job is paused" in line for line in holder.stderr)
 
 
 def apply(site, policy):
@@ -65,7 +69,7 @@ def test_a_machine_joins_works_is_removed_and_joins_again(site):
     work(site, site.as_user(), code=3)
     holder = hold(site, pc)
     site.run("machine", "remove", "PC")
-    assert holder.wait(60) != 0 and machines(site) == []
+    assert is_paused(holder) and machines(site) == []
     assert "join again" in work(site, pc, code=5).stderr
     assert "trine machine allow" in site.error("join", code, env=pc)["message"]
     refused = site.json("machine", "refused")
@@ -194,7 +198,7 @@ def test_a_listed_subnet_needs_no_credential_and_reaches_only_its_own_leases(sit
     assert web.post(f"https://{host}/v1/leases", json={"product": "cad"}).status_code == 401
 
     apply(site, "[[show_holders]]\n")
-    assert holder.wait(60) != 0
+    assert is_paused(holder)
 
 
 class NameServer(socketserver.BaseRequestHandler):

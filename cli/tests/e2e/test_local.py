@@ -350,16 +350,18 @@ def test_an_unusable_license_does_not_hide_the_server(cluster, vendor, user):
     assert user.refusal("both") == "LOCAL_DAMAGED"
 
 
-def test_a_running_job_moves_to_the_server_or_stops_when_its_license_ends(cluster, vendor, user):
+def test_a_running_job_moves_to_the_server_or_pauses_when_its_license_ends(cluster, vendor, user):
     cluster.license("moving", "--seats", 1)
     vendor.license(user, "moving", "--seats", 2, "--usage-period", "3s")
     online = User(user.home)
     online.env = cluster.app_env | {"HOME": str(user.home)}
     wish = ["moving", "--ttl", "3s", *vendor.pin]
-    with online.job(*wish) as moved, user.job(*wish) as stopped:
-        assert stopped.wait(60) == 3 and "USAGE_PERIOD_OVER" in stopped.stderr.read()
+    with online.job(*wish) as moved, user.job(*wish) as paused:
+        assert "license is renewed" in next(it for it in paused.stderr if "job is paused" in it)
         eventually(lambda: cluster.json("seats", "moving")["seats"])
         assert echoes(moved) and user.status()[0]["seats_used"] == 0
+        vendor.license(user, "moving", "--seats", 2, "--usage-period", "1d")
+        assert echoes(paused)
     assert not cluster.json("seats", "moving")["seats"]
 
 
@@ -461,15 +463,19 @@ def test_a_drive_carries_its_license_and_counters(vendor, tmp_path):
             job.wait(3)
         assert home.refusal("mobile") == "NO_SEAT_FREE"
         (drive / ".trine").rename(drive / "unplugged")
-        assert job.wait(60) == 3 and "LICENSE_GONE" in job.stderr.read()
+        assert "LICENSE_GONE" in next(it for it in job.stderr if "job is paused" in it)
+        (drive / "unplugged").rename(drive / ".trine")
+        assert echoes(job)
 
 
-def test_a_job_stops_when_its_license_cannot_be_read(vendor, user):
+def test_a_job_pauses_while_its_license_cannot_be_read(vendor, user):
     vendor.license(user, "unread")
     with user.job("unread", "--ttl", "1s") as job:
         (user.store / "lock").unlink()
         (user.store / "lock").symlink_to("nowhere")
-        assert job.wait(60) == 4 and "cannot use" in job.stderr.read()
+        assert "cannot use" in next(it for it in job.stderr if "job is paused" in it)
+        (user.store / "lock").unlink()
+        assert echoes(job)
 
 
 def kills(user, *args):

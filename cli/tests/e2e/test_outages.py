@@ -81,20 +81,20 @@ def network(server):
     return Network(server)
 
 
-def test_a_default_job_is_paused_and_continues_and_others_end_as_released(server, network):
+def test_a_default_job_is_paused_and_continues(server, network):
     agent = Agent(server, "agent", env=network.env)
     ways = [(env, pin) for env in (network.env, agent.env()) for pin in ((), server.pin)]
     default = [Job(server, env, "cam", *pin) for env, pin in ways]
-    released = [
-        Job(server, network.env, "cam", "--ttl", "60s"),
-        Job(server, network.env, "cam", "--grace", "10s"),
+    default += [Job(server, network.env, "cam", *it) for it in (["--ttl=60s"], ["--grace=10s"])]
+    ended = [
+        Job(server, network.env, "cam", "--on-loss", "terminate"),
         Job(server, network.env | {"TRINE_ON_LOSS": "terminate"}, "cam"),
     ]
     network.is_down = True
     for job in default:
         job.hears("the job is paused")
         eventually(job.is_paused)
-    assert [job.result()[0] for job in released] == [4] * 3
+    assert [job.result()[0] for job in ended] == [4] * 2
     eventually(lambda: not server.holders())
     network.is_down = False
     for job in default:
@@ -109,7 +109,7 @@ def test_a_paused_job_queues_for_a_seat_that_others_have_taken(server, network):
     other = Job(server, server.as_user(), "cad", "--wait", "1m")
     assert job.is_paused()
     network.is_down = False
-    job.hears("Waiting: place 1")
+    job.hears("place 1 of 1")
     assert job.is_paused()
     other.process.terminate()
     job.hears("continuing the job")
@@ -135,6 +135,38 @@ def test_a_revocation_ends_a_running_job_and_a_paused_one(server, network):
     eventually(lambda: not server.holders())
     network.is_down = False
     assert jobs[1].result() == (3, "saved")
+
+
+def test_a_job_waits_for_a_license_that_has_ended_or_was_removed(server, network):
+    hosting = ("--seats", 2, "--hosting", "server")
+    server.license("ending", "--usage-period", "10s", *hosting)
+    server.license("trial", "--usage-period", "10s", "--trial", *hosting)
+    server.license("removed", *hosting)
+    wishes = [["ending"], ["ending", "cam", *server.pin], ["removed"], ["trial"]]
+    *jobs, trial = (Job(server, network.env, *wish) for wish in wishes)
+    jobs[0].hears("the license of ending ends in 1m, and the job then pauses")
+    [removed] = server.json("seats", "removed")["seats"]
+    server.run("license", "remove", removed["license"], "--yes")
+    for job in jobs:
+        job.hears("continues if the license is renewed or put back")
+        eventually(job.is_paused)
+    assert trial.result()[0] == 3
+    # The job with two products has given up the other.
+    eventually(lambda: not server.holders())
+    for product in ("ending", "removed"):
+        server.license(product, "--usage-period", "1d", *hosting)
+    for job in jobs:
+        job.hears("continuing the job")
+
+
+def test_a_deny_rule_ends_a_paused_job(server, network):
+    job = Job(server, network.env, "cam")
+    network.is_down = True
+    eventually(lambda: not server.holders())
+    (server.home / "policy.toml").write_text('[[deny]]\nproducts = "cam"\n')
+    server.run("policy", "apply", "policy.toml", "--yes")
+    network.is_down = False
+    assert job.result() == (3, "saved")
 
 
 def test_a_token_pool_takes_over_from_a_license_that_ends(server, network):

@@ -94,8 +94,11 @@ def test_a_container_uses_its_vendors_units_on_the_machine_in_an_outage(cluster,
     user, machine = behind_two_vendors(cluster, tmp_path, "fade")
     without_store = ["bwrap", "--dev-bind", "/", "/", "--tmpfs", machine.store]
     consume = ("units", "consume", "--vendor-root", cluster.vendor_root)
+    refusal = user.error(*consume, "viewer", 5, via=without_store)
+    assert refusal["reason"] == "LEVEL_TOO_LOW" and "allow unproved" in refusal["message"]
     with cluster.frozen("node-1", "node-2", "node-3"):
-        assert user.json(*consume, "viewer", 5, via=without_store)["remaining"] == 45
+        paid = user.json(*consume, "viewer", 5, "--allow-unproved", via=without_store)
+        assert paid["remaining"] == 45
     assert user.json(*consume, "fade", 5, via=without_store)["remaining"] == 5
 
 

@@ -7,7 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from run_subject import FORWARDED
-from run_support import SUBJECT, Background, Foreground, Manager, state
+from run_support import SUBJECT, Background, Foreground, Manager, Parent, state
 from test_outages import network, server  # noqa: F401
 from test_serve import site, vendor_keys  # noqa: F401
 
@@ -19,17 +19,19 @@ ACTS = {
     "batch": ["TERM", "INT", "USR1", "Ctrl-Z and logout", *COMMON],
     "prompt": ["INT", "HUP", "suspend key", *COMMON],
     "service": [" ".join(FORWARDED), *COMMON],
+    "workers": ["TERM", "HUP USR1"],
 }
 ONLY_FROM = {
     "logout": [Foreground, Background],
     "Ctrl-Z and logout": [Background],
     "suspend key": [Foreground],
 }
+STARTERS = [Foreground, Background, Manager]
 CASES = [
     (program, starter, act)
     for program, acts in ACTS.items()
     for act in acts
-    for starter in ONLY_FROM.get(act, [Foreground, Background, Manager])
+    for starter in ONLY_FROM.get(act, STARTERS + [Parent] * (program == "workers"))
 ]
 
 
@@ -100,6 +102,8 @@ def test_a_program_behaves_as_it_does_alone(server, network):  # noqa: F811
     alone = results(jobs)
     assert all(it["ended by the act"] == is_fatal(*key[1:]) for key, it in alone.items())
     assert alone["alone", "batch", Manager, "TERM"]["log"] == ["saved"]
+    assert alone["alone", "workers", Parent, "TERM"]["log"] == ["drained-0"]
+    assert "worker-HUP" in alone["alone", "workers", Background, "HUP USR1"]["log"]
     assert len(alone["alone", "service", Foreground, ACTS["service"][0]]["log"]) == 12
 
     running = start("running")

@@ -51,7 +51,7 @@ def test_ctrl_c_at_a_paused_python_prompt_keeps_its_variables(server, network):
 
 
 def test_a_job_saves_whatever_ends_its_pause(server, network):
-    server.license("short", "--seats", 1, "--usage-period", "10s", "--hosting", "server")
+    server.license("short", "--seats", 1, "--usage-period", "10s", "--trial", "--hosting", "server")
     sleeper = start(server, "sleeper", network.env, "short")
     sleeper.fall_asleep()
     limited = start(server, "limited", network.env, "cam", "--reacquire", "--wait", "1s")

@@ -11,7 +11,7 @@ use trine_client::{Client, Options, proof};
 async fn main() -> Result<(), Box<dyn Error>> {
     let root = proof::vendor_root(include_bytes!("vendor.root"))?;
     let client = Client::connect(Options::from_env()?.vendor_root(root)).await?;
-    let seat = client.acquire("cad-pro").reacquire().send().await?;
+    let seat = client.acquire("cad-pro").send().await?;
     println!("licensed: {}", seat.grant().product);
     for job in std::io::stdin().lines() {
         // Waits during an outage, and fails if the seat is lost.

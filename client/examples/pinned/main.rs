@@ -11,7 +11,7 @@ use trine_client::{Client, Options, proof};
 async fn main() -> Result<(), Box<dyn Error>> {
     let root = proof::vendor_root(include_bytes!("vendor.root"))?;
     let client = Client::connect(Options::from_env()?.vendor_root(root)).await?;
-    let seat = client.acquire("cad-pro").version("1.0").reacquire().send().await?;
+    let seat = client.acquire("cad-pro").version("1.0").send().await?;
 
     let proof = seat.proof().expect("a root is pinned");
     println!("Licensed by {}: {} seats", proof.vendor(), proof.terms().seats);

@@ -14,7 +14,7 @@ use crate::sources::Sources;
 use crate::sources::server::Acquisition;
 use crate::sources::source::AcquireParams;
 use crate::types::context::Context;
-use crate::types::error::{AcquireError, CallError, Failure};
+use crate::types::error::{AcquireError, CallError, Failure, invalid};
 use crate::types::lease::{InvalidRequest, LeaseId, Place};
 use crate::types::request::{self, Item};
 use crate::types::task::Boxed;
@@ -30,13 +30,14 @@ pub struct Acquire {
     sources: Arc<Sources>,
     params: AcquireParams,
     reacquire: bool,
+    pause_limit: Option<Duration>,
     retry: Option<Retry>,
 }
 
 impl Acquire {
     pub(crate) fn new(sources: Arc<Sources>, product: &str) -> Self {
         let params = sources.acquire_params(Arc::new(one_seat(&sources.context, product)));
-        Self { sources, params, reacquire: false, retry: None }
+        Self { sources, params, reacquire: false, pause_limit: None, retry: None }
     }
 
     pub(crate) fn of(sources: Arc<Sources>, mut request: SeatRequest) -> Self {
@@ -49,6 +50,7 @@ impl Acquire {
             params: sources.acquire_params(Arc::new(request)),
             sources,
             reacquire: false,
+            pause_limit: None,
             retry: None,
         }
     }
@@ -76,25 +78,26 @@ impl Acquire {
         self
     }
 
-    /// Sets how long to wait in a fair queue if all seats are taken, up to 24 h. By default, the
-    /// request does not wait. Dropping the future removes the request from the queue.
+    /// Sets how long to wait, up to 24 h: in a fair queue if all seats are taken, and for the end
+    /// of an outage. By default, the request does not wait.
+    /// Dropping the future removes the request from the queue.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.params.wait = wait;
         self
     }
 
-    /// Makes the seat wait for a new lease if its lease ends and no seat is free, as can happen
-    /// after the machine was suspended or offline. The seat is then
-    /// [overdue](crate::Standing::Overdue), and queues without a time limit. The new lease has a
-    /// new [fencing token](Seat::token).
-    ///
-    /// Without this option, the seat gets a new lease only if a seat is free when the server
-    /// responds again, or if the server was restored from a backup.
-    ///
-    /// The seat is still lost if it is revoked, or refused for a reason that waiting does not
-    /// change, such as an expired license. The seats of several products are reacquired separately.
+    /// Lets the seat come back from a pause with other features than it had, as long as they
+    /// include the [requested ones](Self::features). Read them again after each pause.
     pub fn reacquire(mut self) -> Self {
         self.reacquire = true;
+        self
+    }
+
+    /// Makes the seat lost once it has been [overdue](crate::Standing::Overdue) for this long, which
+    /// counts as at least 5 s. Sleep, idleness and a grant freeze do not count. By default there is
+    /// no limit.
+    pub fn pause_limit(mut self, limit: Duration) -> Self {
+        self.pause_limit = Some(limit);
         self
     }
 
@@ -159,8 +162,8 @@ impl Acquire {
         Ok(self.send_all().await?.swap_remove(0))
     }
 
-    /// Tries again after each error for which `retry` returns `true`, until the
-    /// [wait](Self::wait) is over. With this option, the wait may be `Duration::MAX`.
+    /// Chooses the errors that the [wait](Self::wait) outlasts, in place of outages. With this
+    /// option, the wait may be `Duration::MAX`.
     #[doc(hidden)]
     pub fn retry(mut self, retry: impl Fn(&AcquireError) -> bool + Send + Sync + 'static) -> Self {
         self.retry = Some(Box::new(retry));
@@ -187,15 +190,22 @@ impl Acquire {
 
     async fn send_all(self) -> Result<Vec<Seat>, AcquireError> {
         self.validate()?;
-        let Self { sources, params, reacquire, retry } = self;
+        if !self.sources.context.places.owner.is_current() {
+            return Err(AcquireError::NotDone(invalid(
+                "this client belongs to the parent process; create one after the fork",
+            )));
+        }
+        let Self { sources, params, reacquire, pause_limit, retry } = self;
         let (is_id_generated, end) =
             (params.lease.is_none(), sources.context.now() + params.wait + params.patience);
-        let recovery = match () {
-            () if reacquire => Recovery::Queue,
-            () if is_id_generated => Recovery::Once,
-            () => Recovery::WithinTolerance,
-        };
-        let rules = Rules { recovery, may_move: is_id_generated, may_borrow: is_id_generated };
+        let is_kept = is_id_generated || reacquire;
+        let recovery = if is_kept { Recovery::Queue } else { Recovery::WithinTolerance };
+        let rules = Rules::new(recovery, is_id_generated, is_id_generated);
+        let rules = Rules { reacquires: reacquire, pause_limit, ..rules };
+        let may_wait = !params.fail_fast;
+        let outlasts_outage =
+            move |it: &AcquireError| may_wait && it.may_be_outlasted(!is_id_generated);
+        let retry = retry.or_else(|| Some(Box::new(outlasts_outage)));
         let sources = sources.complete().await;
         let search = Search {
             sources: &sources,

@@ -403,16 +403,18 @@ impl Client {
         self.all_rpcs().any(|rpc| pending_releases::files(rpc).next().is_some())
     }
 
-    /// Waits until the saved releases are delivered, or no longer needed.
+    /// Sends these releases and the saved ones, and waits until that is done or no longer needed.
     #[doc(hidden)]
-    pub async fn deliver_releases(&self) {
+    pub async fn deliver_releases(&self, notes: &[pending_releases::ReleaseNote]) {
         self.sources.complete().await;
         let mut tasks = tokio::task::JoinSet::new();
         for rpc in self.all_rpcs() {
+            notes.iter().for_each(|note| note.send(rpc));
             let rpc = Arc::clone(rpc);
             tasks.spawn(async move { pending_releases::deliver_all(&rpc).await });
         }
         tasks.join_all().await;
+        self.settle(Duration::MAX).await;
     }
 
     fn all_rpcs(&self) -> impl Iterator<Item = &Arc<RpcClient>> {

@@ -261,11 +261,11 @@ pub(super) fn pause(failures: u32, jitter: u64) -> Duration {
 
 /// Returns whether an update from the vendor could make a node-locked license serve.
 pub(crate) fn may_need_update(kind: Kind, cause: &Failure) -> bool {
-    use Reason::{Deactivated, LocalDamaged, LocalStore, OtherMachine, UnknownProduct};
+    use Reason::*;
     kind == Kind::Local
         && !matches!(
             cause.reason,
-            Deactivated | LocalDamaged | LocalStore | OtherMachine | UnknownProduct
+            Deactivated | LevelTooLow | LocalDamaged | LocalStore | OtherMachine | UnknownProduct
         )
 }
 

@@ -9,13 +9,15 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::backoff::exponential;
 use license::terms::Feature;
 
 use self::renewals::Renewals;
 use super::order::{self, Constraints, CurrentSource, PAUSE, RestorePriority};
+use super::rule::{self, PauseClock, Verdict};
 use super::search::Found;
-use super::seat::Loss;
-use super::state::{Recovery, State};
+use super::seat::{Loss, SLEEP_MAX};
+use super::state::{Recovery, State, late_renewal};
 use crate::sources::borrowed::BORROW_OVER;
 use crate::sources::source::{Held, Kind, Lease};
 use crate::types::clock::Moment;
@@ -25,6 +27,8 @@ use crate::types::retry;
 
 /// The longest that a revoked or idle seat stays usable after the client learns of it.
 const NOTICE_MAX: Duration = Duration::from_secs(60);
+/// The longest time between the requests of a seat that waits for its license.
+const LAPSE_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) enum Event {
     /// Time has passed, or the user was active.
@@ -91,16 +95,10 @@ enum AfterEnd {
     /// A restore has lost the lease. The seat queues ahead of new programs, and stays usable within
     /// its hold and the outage tolerance.
     FollowRestore,
-    /// The seat is lost if the lease's server refuses a new lease. While that server is down, the
-    /// search continues.
-    Recover {
-        /// The program may run meanwhile, within its hold and the outage tolerance.
-        is_tolerated: bool,
-    },
-    /// The lease's server has refused a new one while another server was down. The seat queues for
-    /// the features that it had, because the outage must not end the program.
-    Wait,
-    /// The search is repeated until it succeeds, or until waiting cannot help.
+    /// The program may still run, within its hold and the outage tolerance. It does so until the
+    /// lease's server refuses a new lease.
+    Recover,
+    /// The seat queues, and the search is repeated until the pause is over.
     Retry,
 }
 
@@ -119,6 +117,8 @@ pub(super) struct Plan {
     frozen_at: Moment,
     /// The restored server has reported that its grant freeze is over.
     is_freeze_over: bool,
+    /// Present while the program must not run.
+    pause: Option<PauseClock>,
 }
 
 impl Plan {
@@ -139,6 +139,7 @@ impl Plan {
             searches,
             frozen_at: now,
             is_freeze_over: false,
+            pause: None,
         }
     }
 
@@ -182,6 +183,7 @@ impl Plan {
         }
         actions.extend(self.advance_time(state, now, active));
         actions.extend(self.follow_freeze(state, now));
+        self.count_pause(state, now);
         match (self.renewal_due(state, active), &mut self.phase) {
             (None, _) if std::mem::take(&mut self.is_renewing) => {
                 actions.push(Action::StopRenewing)
@@ -208,7 +210,8 @@ impl Plan {
         if let Some(wanted) = wanted.filter(|_| searches.running.is_none() && searches.next <= now)
         {
             searches.running = Some((wanted.clone(), matches!(self.phase, Phase::Ended(..))));
-            let (wait, may_sync) = (wanted.until.since(now), searches.failures == 0);
+            // The portal may be back, or the license may have been renewed there.
+            let (wait, may_sync) = (wanted.until.since(now), searches.failures.is_multiple_of(4));
             actions.push(Action::Search { wanted, wait, may_sync });
         }
         actions
@@ -222,6 +225,7 @@ impl Plan {
         };
         let times = [of_phase, self.searches.next, state.held.hold.until(), state.usable_until()];
         let times = times.into_iter().chain(self.renewal_due(state, active));
+        let times = times.chain(self.pause.map(|_| now + SLEEP_MAX));
         times.filter(|time| *time > now).min().unwrap_or(Moment::NEVER)
     }
 
@@ -313,14 +317,16 @@ impl Plan {
             (hold.until()..state.usable_until()).contains(&now) || (has_moved && is_unknown);
         let after_end = match state.rules.recovery {
             Recovery::Never => AfterEnd::Lost,
+            Recovery::WithinTolerance | Recovery::Once | Recovery::Queue if was_on_purpose => {
+                AfterEnd::Lost
+            }
             _ if state.is_from_later_restore(&why) && !was_on_purpose => AfterEnd::FollowRestore,
-            _ if was_on_purpose && !state.rules.queues() => AfterEnd::Lost,
-            _ if is_tolerated => AfterEnd::Recover { is_tolerated },
+            _ if is_tolerated || (state.rules.queues() && hold.is_safe(now)) => AfterEnd::Recover,
             Recovery::Queue | Recovery::Forever => AfterEnd::Retry,
-            Recovery::Once => AfterEnd::Recover { is_tolerated },
+            Recovery::Once => AfterEnd::Recover,
             Recovery::WithinTolerance => AfterEnd::Lost,
         };
-        let is_late = after_end == AfterEnd::Recover { is_tolerated: false } && !hold.is_safe(now);
+        let is_late = after_end == AfterEnd::Recover && !is_tolerated && !hold.is_safe(now);
         if after_end == AfterEnd::Retry || is_late {
             state.vacate(why.clone());
         }
@@ -333,12 +339,17 @@ impl Plan {
     }
 
     fn not_found(&mut self, state: &mut State, error: AcquireError, now: Moment, jitter: u64) {
-        let (searches, saw_outage) = (&mut self.searches, std::mem::take(&mut state.saw_outage));
+        let searches = &mut self.searches;
         let began_after_end =
             searches.running.take().is_some_and(|(_, began_after_end)| began_after_end);
         let is_short_of_time = state.kind != Kind::Server && state.held.hold.is_safe(now);
         let failures = if is_short_of_time { 0 } else { searches.failures };
         searches.next = now + order::pause(failures, jitter);
+        if state.verdict == Verdict::Lapse && self.pause.is_some() {
+            // This may last for days, and a server records each refusal.
+            let longest = (state.ttl() / 2).clamp(PAUSE, LAPSE_PAUSE_MAX);
+            searches.next = searches.next + (exponential(PAUSE, longest, failures) - PAUSE);
+        }
         searches.failures = searches.failures.saturating_add(1);
         // The seat's own borrow may block the request, and a refused request gets no queue
         // position from which `State::queued` would extend the hold.
@@ -353,52 +364,55 @@ impl Plan {
             }
             (AfterEnd::Lost, Kind::Borrowed) => {
                 why.message = format!("{BORROW_OVER}, and {error}");
-                if error.reason().is_outage() && state.rules.recovery == Recovery::Once {
-                    state.vacate(why);
-                } else {
-                    state.lose(Loss::Ended(why));
-                }
+                state.lose(Loss::Ended(why));
             }
             (AfterEnd::Lost, _) => state.lose(Loss::Ended(why)),
             (AfterEnd::Notice, _) => self.give_notice(state, why, now),
-            (AfterEnd::Recover { .. }, _) if error.reason() == Reason::Restored => {
+            (AfterEnd::Recover, _) if error.reason() == Reason::Restored => {
                 self.keeps_waiting_after(state, (&why, &error), now);
                 self.end(why, AfterEnd::FollowRestore, now);
             }
             (AfterEnd::FollowRestore, _)
                 if self.keeps_waiting_after(state, (&why, &error), now) => {}
-            (AfterEnd::Recover { .. } | AfterEnd::FollowRestore, _) => {
-                match error.failure().cloned() {
-                    Some(outage)
-                        if outage.reason.is_outage()
-                            && after_end == (AfterEnd::Recover { is_tolerated: true }) =>
-                    {
-                        state.failed(outage)
+            (AfterEnd::Recover | AfterEnd::FollowRestore, _) => match error.failure() {
+                Some(outage) if outage.reason.is_outage() => state.failed(outage.clone()),
+                _ => {
+                    why.message = format!("the lease expired during an outage, and {error}");
+                    if !state.rules.queues() {
+                        return state.lose(Loss::Ended(why));
                     }
-                    Some(outage) if outage.reason.is_outage() => state.vacate(outage),
-                    _ => {
-                        why.message = format!("the lease expired during an outage, and {error}");
-                        let after_end = match state.rules.recovery {
-                            _ if state.rules.queues() => AfterEnd::Retry,
-                            Recovery::Once if saw_outage => AfterEnd::Wait,
-                            _ => return state.lose(Loss::Ended(why)),
-                        };
-                        state.vacate(why.clone());
-                        self.end(why, after_end, now);
-                    }
+                    state.vacate(why.clone());
+                    self.end(why, AfterEnd::Retry, now);
                 }
-            }
-            // The user can renew or plug in a node-locked license at any time.
+            },
+            // What has stopped the node-locked license decides, whatever the servers say.
             (AfterEnd::Retry, Kind::Local) => {}
-            (AfterEnd::Retry | AfterEnd::Wait, _) => match error {
+            (AfterEnd::Retry, _) => match error {
                 AcquireError::Refused(refusal)
-                    if !order::is_transient(refusal.reason)
-                        && state.rules.recovery != Recovery::Forever =>
+                    if !order::is_transient(refusal.reason) && !state.rules.queues() =>
                 {
                     state.lose(Loss::Ended(refusal));
                 }
-                error => state.vacate(error.failure().cloned().unwrap_or(why)),
+                error => state.request_failed(error.failure().cloned().unwrap_or(why)),
             },
+        }
+    }
+
+    /// Applies the rule for a lost seat while the program must not run.
+    fn count_pause(&mut self, state: &mut State, now: Moment) {
+        let is_paused = state.lost.is_none() && (state.is_vacant || now >= state.usable_until());
+        // A revoked seat has its own end, and an idle one waits for its user.
+        let is_exempt =
+            self.awaits_user() || matches!(self.phase, Phase::Ended(_, AfterEnd::Notice));
+        if !is_paused || is_exempt || state.rules.recovery != Recovery::Queue {
+            self.pause = None;
+            return;
+        }
+        let why = state.why().unwrap_or_else(late_renewal);
+        let counts_from = if why.reason == Reason::Restored { now } else { Moment(Duration::ZERO) };
+        let pause = self.pause.get_or_insert(PauseClock::new(state.rules.pause_limit, now));
+        if pause.is_over(state.verdict, counts_from, now) {
+            state.lose(Loss::Ended(rule::without_repair(why)));
         }
     }
 
@@ -467,10 +481,9 @@ impl Plan {
         let restore_priority = match after_end {
             Some(AfterEnd::FollowRestore) => Some(state.restore_priority(now)),
             // The server may be restored while the seat waits.
-            Some(AfterEnd::Retry | AfterEnd::Wait) if is_server => Some(RestorePriority::Paused),
+            Some(AfterEnd::Retry) if is_server => Some(RestorePriority::Paused),
             _ => None,
         };
-        // An application that asked to reacquire reads its features again after a pause.
         let pauses = match after_end {
             _ if state.kind == Kind::Borrowed => state.rules.queues(),
             None => is_server && state.rules.queues() && now >= state.usable_until(),
@@ -479,7 +492,8 @@ impl Plan {
             }
             Some(after_end) => after_end == AfterEnd::Retry,
         };
-        let may_lose_features = pauses || state.accepts_other_features;
+        let reacquires = state.rules.reacquires || state.rules.recovery == Recovery::Forever;
+        let may_lose_features = (pauses && reacquires) || state.accepts_other_features;
         let current = match after_end {
             _ if !is_server => CurrentSource::Asked,
             // The agent moves this lease only to the same features, but a new one to any.
@@ -488,9 +502,11 @@ impl Plan {
             None if state.is_refused_by_ledger() => CurrentSource::Asked,
             // In an outage, the renewals detect when the server is back.
             None | Some(AfterEnd::Lost | AfterEnd::Notice) => CurrentSource::Skipped,
-            Some(AfterEnd::Retry | AfterEnd::Wait) => CurrentSource::Asked,
-            Some(AfterEnd::Recover { is_tolerated: false }) => CurrentSource::Decides,
-            Some(AfterEnd::Recover { is_tolerated: true }) => CurrentSource::Replaces,
+            Some(AfterEnd::Retry) => CurrentSource::Decides,
+            Some(AfterEnd::Recover) if state.is_vacant || self.pause.is_some() => {
+                CurrentSource::Decides
+            }
+            Some(AfterEnd::Recover) => CurrentSource::Replaces,
             Some(AfterEnd::FollowRestore) if restore_priority == Some(RestorePriority::Paused) => {
                 CurrentSource::Decides
             }
@@ -511,14 +527,14 @@ impl Plan {
         };
         let follows_restore = after_end == Some(AfterEnd::FollowRestore);
         let until = match state.kind {
-            _ if pauses || follows_restore || after_end == Some(AfterEnd::Wait) => Moment::NEVER,
+            _ if pauses || follows_restore => Moment::NEVER,
             Kind::Borrowed => state.ends_at + State::BORROW_GRACE,
             Kind::Local => state.held.hold.until(),
             Kind::Server if after_end.is_none() => Moment::NEVER,
             Kind::Server => Moment(Duration::ZERO),
         };
         let is_brief = !is_server
-            || !(state.is_vacant || current == CurrentSource::Replaces || follows_restore);
+            || !(state.is_vacant || after_end == Some(AfterEnd::Recover) || follows_restore);
         Some(SearchParams { constraints, until, is_brief, follows_restore })
     }
 }

@@ -258,7 +258,7 @@ impl Search<'_> {
             let why = "the free seats have other features";
             return Err(AcquireError::Refused(Failure::new(
                 Outcome::Refused,
-                Reason::NoSeatFree,
+                Reason::FeatureMissing,
                 why,
             )));
         }
@@ -436,9 +436,6 @@ impl Search<'_> {
         let has_outage = errors.iter().any(|(source, error)| {
             error.reason().is_outage() && !self.sources.all[*source].is_wrong_guess()
         });
-        if let Some(on_outage) = self.params.on_outage.as_ref().filter(|_| has_outage) {
-            on_outage();
-        }
         sort_by_key(&mut errors, |(source, error)| {
             let decides = [CurrentSource::Decides, CurrentSource::Replaces]
                 .map(|it| self.constraints.treats(*source, it));

@@ -2,6 +2,7 @@
 
 mod combined;
 pub(crate) mod idle;
+pub(crate) mod inherited;
 pub(crate) mod remote;
 
 use std::fmt;
@@ -11,13 +12,17 @@ use std::time::Duration;
 use license::content::ContentKey;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::idle::Activity;
+use self::inherited::{Inherited, Slot};
+use super::rule::{Served, Verdict};
 use super::search::Found;
 use super::state::{Details, Recovery, Rules, State};
 use super::task::Keeper;
 use crate::sources::Sources;
+use crate::sources::server::pending_releases::ReleaseNote;
 use crate::sources::source::{Held, Kind};
 use crate::types::clock::Moment;
 use crate::types::error::{AcquireError, CallError, Failure};
@@ -53,12 +58,12 @@ pub enum Standing {
     /// stops during an outage, so renewals continue. If one succeeds, the seat is
     /// [`Held`](Self::Held) again.
     ///
-    /// If the lease has expired by then, the seat takes a new lease with a new
-    /// [token](Seat::token), and is lost if no seat is free. After a restore of the server, it
-    /// waits for a free seat instead.
+    /// If the lease has ended, the seat queues for a new lease with a new [token](Seat::token).
+    /// It does so without a time limit, unless the application has
+    /// [set one](crate::Acquire::pause_limit). For a license that has ended or was removed, it
+    /// waits 72 hours.
     ///
-    /// A seat is also overdue while it [waits for a new lease](crate::Acquire::reacquire) or
-    /// [for user activity](Seat::report_activity).
+    /// A seat is also overdue while it waits [for user activity](Seat::report_activity).
     Overdue {
         /// Why the last renewal or request for a new lease failed, if one has.
         why: Option<Failure>,
@@ -77,7 +82,8 @@ impl Standing {
 /// The reason why a seat was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
-    /// The lease has ended, and no source has granted another.
+    /// A release, a deny rule or another decision has ended the seat, or its pause has reached its
+    /// limit.
     Ended(Failure),
     /// An operator revoked the seat, and the notice period has ended. Stop, then release or drop
     /// the seat, which frees it at once. Otherwise it stays taken until its lease expires.
@@ -121,6 +127,9 @@ pub struct Resumed {
 ///
 /// Dropping the seat releases it in the background. [`release`](Self::release) also waits for the
 /// confirmation.
+///
+/// A seat also covers the children that its process forks. They may call `standing`, `watch`,
+/// `must_stop`, `until_usable`, `lost` and `grant`, and they renew and release nothing.
 #[must_use = "a seat is released when it is dropped"]
 pub struct Seat {
     sources: Arc<Sources>,
@@ -128,6 +137,7 @@ pub struct Seat {
     standing: watch::Receiver<Standing>,
     state: watch::Sender<State>,
     activity: Arc<Activity>,
+    slot: Arc<Slot>,
     keeper: Option<AbortOnDropHandle<()>>,
     /// Whether dropping the seat releases it.
     releases_on_drop: bool,
@@ -157,7 +167,7 @@ impl Seat {
         let hold = hold.unwrap_or(Hold::counted(sources.context.now(), 0, 0));
         let held = sources.all[source].resume(&request, Grant::from_wire(lease, granted)?, hold)?;
         let found = Found { source, kind: Kind::Server, request, held: Held { details, ..held } };
-        let rules = Rules { recovery, may_move: recovery != Recovery::Never, may_borrow: true };
+        let rules = Rules::new(recovery, recovery != Recovery::Never, true);
         let mut seat = Self::start(sources, found, rules);
         seat.releases_on_drop = is_owed;
         Some(seat)
@@ -175,6 +185,31 @@ impl Seat {
         self.state.send_modify(|state| state.accepts_other_features = true);
     }
 
+    /// Returns what becomes of the program if the seat is not renewed.
+    #[doc(hidden)]
+    pub fn verdict(&self) -> Verdict {
+        self.parts().map(|it| it.state.borrow().verdict).fold(Verdict::Pause, Verdict::max)
+    }
+
+    /// Returns what is needed to judge a request that replaces this seat.
+    #[doc(hidden)]
+    pub fn served(&self) -> Served {
+        self.state.borrow().served()
+    }
+
+    /// Returns what a forked child can read.
+    #[doc(hidden)]
+    pub fn inherited(&self) -> Inherited {
+        let slots = self.parts().map(|it| Arc::clone(&it.slot)).collect();
+        Inherited { slots, clock: Arc::clone(&self.sources.context.clock) }
+    }
+
+    /// Returns what another process needs to release the present leases.
+    #[doc(hidden)]
+    pub fn release_notes(&self) -> Vec<ReleaseNote> {
+        self.parts().filter_map(|it| it.state.borrow().held.lease.release_note()).collect()
+    }
+
     /// Returns the name of the latest lease's source, which is stable across restarts.
     #[doc(hidden)]
     pub fn source_name(&self) -> String {
@@ -187,7 +222,10 @@ impl Seat {
             watch::channel(Standing::Held { until: state.held.hold.until() });
         let (grant, state) = (Arc::clone(&state.held.grant), watch::Sender::new(state));
         let activity = Arc::<Activity>::default();
+        let slot = Arc::new(Slot::new(&sources.context.places));
+        slot.publish(&standing.borrow(), state.borrow().usable_until());
         let keeper = Keeper {
+            slot: Arc::clone(&slot),
             sources: Arc::clone(&sources),
             state: state.clone(),
             status_sender,
@@ -200,6 +238,7 @@ impl Seat {
             standing,
             state,
             activity,
+            slot,
             keeper,
             releases_on_drop: true,
             part: None,
@@ -230,7 +269,7 @@ impl Seat {
                 return Err(AcquireError::Refused(failure));
             }
             let left = end.since(self.sources.context.now());
-            let change = tokio::time::timeout(left, self.standing.changed()).await;
+            let change = timeout(left, self.standing.changed()).await;
             if !matches!(change, Ok(Ok(()))) {
                 let failure = Failure::bad_answer("the answer arrived after the seat had expired");
                 return Err(AcquireError::Unknown { lease: self.lease(), withdrawn, failure });
@@ -246,8 +285,7 @@ impl Seat {
     }
 
     /// Returns the grant of the latest lease, with the license and features of its latest renewal.
-    /// A seat gets a new lease when it is [reacquired](crate::Acquire::reacquire) and when it moves
-    /// to another source.
+    /// A seat gets a new lease after a pause, and when it moves to another source.
     pub fn current_grant(&self) -> Grant {
         Grant::clone(&self.state.borrow().held.grant)
     }
@@ -265,8 +303,8 @@ impl Seat {
     /// license's outage tolerance. It is zero for a borrowed seat, and if a renewal has been
     /// refused since the last successful one.
     ///
-    /// If the lease expires during an outage, the seat takes a new lease when the cluster is back,
-    /// or is lost. A new lease changes [`lease`](Self::lease) and [`token`](Self::token), but
+    /// If the lease expires during an outage, the seat takes a new lease when the cluster is back.
+    /// A new lease changes [`lease`](Self::lease) and [`token`](Self::token), but
     /// [`grant`](Self::grant) still describes the first lease.
     pub fn outage_tolerance(&self) -> Duration {
         self.first_to_end().state.borrow().tolerance()
@@ -313,6 +351,9 @@ impl Seat {
 
     /// Returns the seat's current status. It reads the clock, and makes no network call.
     pub fn standing(&self) -> Standing {
+        if self.slot.is_inherited() {
+            return self.inherited().standing();
+        }
         // Computed here, so that it is right after a resume, while the keeper still sleeps.
         let own = self.state.borrow().standing(self.sources.context.now());
         self.part.iter().map(|part| part.seat.standing()).fold(own, combined::worse)
@@ -320,7 +361,10 @@ impl Seat {
 
     /// Returns a receiver that is notified when the status changes.
     pub fn watch(&self) -> watch::Receiver<Standing> {
-        self.standing.clone()
+        match self.slot.is_inherited() {
+            true => self.inherited().watch(Duration::MAX),
+            false => self.standing.clone(),
+        }
     }
 
     /// Waits until the application must stop using the seat, because it is overdue or lost.
@@ -356,7 +400,10 @@ impl Seat {
     }
 
     async fn until(&self, wanted: impl Fn(&Standing) -> bool) -> Standing {
-        let mut standing = self.standing.clone();
+        if let Some(now) = Some(self.standing()).filter(&wanted) {
+            return now;
+        }
+        let mut standing = self.watch();
         loop {
             // Mark the value as seen before reading the status, so that no change is missed.
             standing.borrow_and_update();
@@ -366,8 +413,8 @@ impl Seat {
             }
             // Poll as well, because the keeper may be on a runtime that is not being driven.
             let change = match Handle::try_current() {
-                Ok(_) => tokio::time::timeout(SLEEP_MAX, standing.changed()).await,
-                Err(_) => Ok(standing.changed().await),
+                Ok(_) if !self.slot.is_inherited() => timeout(SLEEP_MAX, standing.changed()).await,
+                _ => Ok(standing.changed().await),
             };
             if matches!(change, Ok(Err(_))) {
                 return now;
@@ -382,6 +429,9 @@ impl Seat {
     /// unconfirmed release is retried in the background. If that fails too, the lease expires
     /// after its TTL.
     pub async fn release(mut self) -> Result<(), CallError> {
+        if self.slot.is_inherited() {
+            return Ok(());
+        }
         let Some(mut part) = self.part.take() else { return self.release_lease().await };
         let (own, other) = tokio::join!(self.release_lease(), part.seat.release_lease());
         own.and(other)
@@ -403,6 +453,7 @@ impl Seat {
 
     /// Stops the keeper, and returns the last lease. The keeper may still run on another thread.
     fn close(&mut self) -> Arc<dyn crate::sources::source::Lease> {
+        self.slot.end();
         self.keeper = None;
         self.state.send_if_modified(|state| !std::mem::replace(&mut state.is_closed, true));
         Arc::clone(&self.state.borrow().held.lease)
@@ -415,6 +466,11 @@ impl Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
+        if self.slot.is_inherited() {
+            // Their destructors would use the parent's runtime and connections.
+            let shared = (self.state.clone(), self.standing.clone(), Arc::clone(&self.sources));
+            return std::mem::forget((shared, self.keeper.take(), self.part.take()));
+        }
         self.close().end(self.releases_on_drop);
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wire::seats::SeatRequest;
 
+use super::rule::{self, Served, Verdict};
 use super::search::Found;
 use super::seat::{Loss, Standing};
 use crate::sources::borrowed::{BORROW_OVER, over};
@@ -62,9 +63,10 @@ pub enum Recovery {
     Never,
     /// Only while the program may still run, as it may within the outage tolerance.
     WithinTolerance,
-    /// If the lease has expired, and a seat is free when the server answers again.
+    /// Also if a seat is free when the server answers again. This is for an agent, whose caller
+    /// decides whether to wait.
     Once,
-    /// It queues without a time limit, unless waiting cannot help.
+    /// It queues, until the [rule for a lost seat](Verdict) ends the program.
     Queue,
     /// It queues after any refusal. This is for a program that cannot be told to stop.
     Forever,
@@ -78,9 +80,16 @@ pub(crate) struct Rules {
     /// application chose the lease's id, or if the seat was resumed with [`Recovery::Never`].
     pub(crate) may_move: bool,
     pub(crate) may_borrow: bool,
+    /// The application reads its features again after a pause.
+    pub(crate) reacquires: bool,
+    pub(crate) pause_limit: Option<Duration>,
 }
 
 impl Rules {
+    pub(crate) fn new(recovery: Recovery, may_move: bool, may_borrow: bool) -> Self {
+        Self { recovery, may_move, may_borrow, reacquires: false, pause_limit: None }
+    }
+
     pub(super) fn queues(self) -> bool {
         matches!(self.recovery, Recovery::Queue | Recovery::Forever)
     }
@@ -113,8 +122,10 @@ pub(super) struct State {
     pub(super) is_vacant: bool,
     /// The freeze state in a restored server's last queue reply. The plan clears it.
     pub(super) freeze: Option<Freeze>,
-    /// A server had an outage during the last search. The plan clears this.
-    pub(super) saw_outage: bool,
+    /// What `why` means for the program. Only a successful renewal undoes [`Verdict::End`].
+    pub(super) verdict: Verdict,
+    /// This machine's date at the last event.
+    pub(super) date: SystemTime,
     pub(super) lost: Option<Loss>,
     /// The application has released, detached or dropped the seat, so it takes no further lease.
     pub(super) is_closed: bool,
@@ -142,7 +153,8 @@ impl State {
             accepts_other_features: false,
             is_vacant: false,
             freeze: None,
-            saw_outage: false,
+            verdict: Verdict::Pause,
+            date: UNIX_EPOCH,
             lost: None,
             is_closed: false,
         };
@@ -155,6 +167,7 @@ impl State {
         self.ends_at = held.hold.until();
         (self.held, self.why, self.refused) = (held, None, false);
         (self.stop_at, self.has_borrow_grace) = (Moment::NEVER, false);
+        self.verdict = Verdict::Pause;
         self.accepts_other_features = false;
         let idle_timeout = reported.as_ref().map_or(self.details.idle_timeout, |reported| {
             // The minimum keeps a reply from turning renewals into a busy loop.
@@ -187,9 +200,29 @@ impl State {
         };
     }
 
+    pub(super) fn served(&self) -> Served {
+        let trial_end = self.details.end.filter(|_| self.details.trial);
+        Served { license: self.held.grant.license.clone(), trial_end }
+    }
+
     pub(super) fn failed(&mut self, failure: Failure) {
+        self.record(self.served().after_renewal(&failure, self.date), failure);
+    }
+
+    /// Records that the request for a new lease has failed, so that the application must pause.
+    pub(super) fn request_failed(&mut self, failure: Failure) {
+        self.is_vacant = true;
+        self.record(self.served().after_request(&failure, self.date), failure);
+    }
+
+    fn record(&mut self, verdict: Verdict, failure: Failure) {
+        if self.verdict != Verdict::End {
+            self.verdict = verdict;
+        }
         self.refused |= !failure.reason.is_outage();
-        self.why = Some(failure);
+        let may_be_repaired =
+            self.verdict == Verdict::Lapse && self.rules.recovery == Recovery::Queue;
+        self.why = Some(if may_be_repaired { rule::with_repair(failure) } else { failure });
     }
 
     pub(super) fn why(&self) -> Option<Failure> {
@@ -223,6 +256,7 @@ impl State {
         if let Loss::Ended(why) = &loss {
             self.failed(why.clone());
         }
+        self.verdict = Verdict::End;
         self.lost = Some(loss);
     }
 
@@ -236,7 +270,7 @@ impl State {
         };
         let message =
             format!("{ended}, and no seat is free: place {position} of {length} in the queue");
-        self.why = Some(Failure::new(Outcome::Refused, Reason::NoSeatFree, message));
+        self.failed(Failure::new(Outcome::Refused, Reason::NoSeatFree, message));
         if position <= self.details.count {
             self.add_borrow_grace();
         }
@@ -288,10 +322,11 @@ impl State {
             _ if self.kind == Kind::Borrowed => Standing::Held { until },
             Some(why) => Standing::AtRisk { until, why },
             None if self.held.hold.is_safe(now) => Standing::Held { until: self.held.hold.until() },
-            None => {
-                let why = Failure::new(Outcome::Unknown, Reason::NoAnswer, "the renewal is late");
-                Standing::AtRisk { until, why }
-            }
+            None => Standing::AtRisk { until, why: late_renewal() },
         }
     }
+}
+
+pub(super) fn late_renewal() -> Failure {
+    Failure::new(Outcome::Unknown, Reason::NoAnswer, "the renewal is late")
 }

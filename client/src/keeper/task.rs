@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::plan::{Action, Event, Plan, SearchParams};
 use super::search::Search;
 use super::seat::idle::Activity;
+use super::seat::inherited::Slot;
 use super::seat::{SLEEP_MAX, Standing};
 use super::state::State;
 use crate::sources::Sources;
@@ -23,6 +24,7 @@ pub(super) struct Keeper {
     pub(super) state: watch::Sender<State>,
     pub(super) status_sender: watch::Sender<Standing>,
     pub(super) activity: Arc<Activity>,
+    pub(super) slot: Arc<Slot>,
 }
 
 impl Keeper {
@@ -36,10 +38,14 @@ impl Keeper {
             self.state.send_modify(|state| {
                 // If the seat is closed, the event is dropped, which releases any lease in it.
                 if !state.is_closed {
+                    state.date = UNIX_EPOCH + Duration::from_millis(context.clock.date_ms());
                     actions = Some(plan.step(state, event, (now, active), || context.bits()));
                 }
             });
             let Some(actions) = actions else { return };
+            // Forked children must stop before an action releases the lease.
+            let standing = self.state.borrow().standing(now);
+            self.slot.publish(&standing, self.state.borrow().usable_until());
             for action in actions {
                 match action {
                     Action::Renew => renewal = Some(self.renew(now)),
@@ -51,7 +57,6 @@ impl Keeper {
                     Action::End { lease, must_release } => lease.end(must_release),
                 }
             }
-            let standing = self.state.borrow().standing(now);
             self.status_sender.send_if_modified(|published| {
                 std::mem::replace(published, standing.clone()) != standing
             });
@@ -118,13 +123,12 @@ impl Keeper {
             (params.patience, params.extension) = (sources.context.answer_within, Duration::ZERO);
         }
         params.wait = wait;
-        let outage_state = state.clone();
-        params.on_outage =
-            Some(Arc::new(move || outage_state.send_modify(|it| it.saw_outage = true)));
-        if wanted.follows_restore {
+        if wanted.constraints.restore_priority.is_some() {
+            let state = state.clone();
             params.on_freeze =
                 Some(Arc::new(move |freeze| state.send_modify(|it| it.freeze = Some(freeze))));
-        } else if !wait.is_zero() {
+        }
+        if !wanted.follows_restore && !wait.is_zero() {
             params.on_place = Some(Arc::new(move |place| state.send_modify(|it| it.queued(place))));
         }
         let lease = Arc::clone(&self.state.borrow().held.lease);

@@ -40,7 +40,8 @@ impl Consume {
         let (product, requester) =
             (product.to_ascii_lowercase(), sources.context.requester.clone());
         let project = sources.context.project.clone();
-        let pin = VendorPin { roots: sources.context.root_digests(), ..VendorPin::default() };
+        let roots = sources.context.root_digests();
+        let pin = VendorPin { requires_proof: !roots.is_empty(), roots, ..VendorPin::default() };
         Self { sources, product, units, requester, project, id: None, is_scoped: false, pin }
     }
 
@@ -75,9 +76,15 @@ impl Consume {
         self
     }
 
-    /// Requires a [proof](Consumed::proved) of the charge, which needs a
-    /// [pinned vendor root](crate::Options::vendor_root). A server or agent that cannot prove a
-    /// charge consumes nothing, and answers [`Reason::LevelTooLow`].
+    /// Accepts a charge without a [proof](Consumed::proved), although a
+    /// [vendor root](crate::Options::vendor_root) is pinned. By default, a server or agent that
+    /// cannot prove a charge consumes nothing, and answers [`Reason::LevelTooLow`].
+    pub fn allow_unproved(mut self) -> Self {
+        self.pin.requires_proof = false;
+        self
+    }
+
+    /// Fails unless a vendor root is pinned, and the charge is therefore proved.
     pub fn require_proof(mut self) -> Self {
         self.pin.requires_proof = true;
         self
@@ -151,12 +158,10 @@ impl Consume {
             Some(earlier) if is_known => label(&source.name()) == *earlier,
             earlier => earlier.is_some() && source.kind() == Kind::Server,
         };
-        // An agent's caller cannot verify that a node-locked license is on its machine.
-        let needs_server = self.pin.requires_proof && !self.pin.nonce.is_empty();
         let candidates = all.iter().map(|source| (&**source, is_repeat(&**source)));
         let mut candidates: Vec<_> = candidates
             .filter(|(source, is_repeat)| match source.kind() {
-                Kind::Local => *is_repeat || (!needs_server && source.may_have(&product)),
+                Kind::Local => *is_repeat || source.may_have(&product),
                 kind => kind == Kind::Server,
             })
             .collect();

@@ -14,6 +14,7 @@ use wire::seats::SeatRequest;
 use wire::v2;
 
 use crate::sources::check::Answers;
+use crate::sources::server::pending_releases::ReleaseNote;
 use crate::transport::rpc::RpcClient;
 use crate::types::clock::Moment;
 use crate::types::deadline::RetryDeadline;
@@ -136,6 +137,11 @@ pub(crate) trait Lease: Send + Sync {
         idle: Duration,
     ) -> Boxed<'static, Result<Vec<u8>, CallError>>;
 
+    /// Returns `None` if the end of the process frees the lease.
+    fn release_note(&self) -> Option<ReleaseNote> {
+        None
+    }
+
     /// Returns whether the vendor has moved the account to a cluster that may not have the lease.
     fn has_moved(&self) -> bool {
         false
@@ -181,8 +187,6 @@ pub(crate) struct AcquireParams {
     pub(crate) on_place: Option<Arc<dyn Fn(Place) + Send + Sync>>,
     /// Called with every reply that queues the request.
     pub(crate) on_freeze: Option<Arc<dyn Fn(Freeze) + Send + Sync>>,
-    /// Called if no server grants the request, and one of them has an outage.
-    pub(crate) on_outage: Option<Arc<dyn Fn() + Send + Sync>>,
     /// Present if the client has several servers.
     pub(crate) servers: Option<Arc<AskedServers>>,
     /// Present in a dry run, which takes no seat and collects what the sources answer.

@@ -114,6 +114,7 @@ impl RpcClient {
             Arc::clone(&endpoints),
         );
         let context = Context {
+            places: crate::types::places::Places::new(),
             clock: options.clock,
             random,
             created_on: Handle::try_current().map_err(|_| OptionsError::NoRuntime)?,

@@ -8,6 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::clock::{Clock, Moment};
 use super::lease::LeaseId;
+use super::places::Places;
 use super::proof::exchange::Proofs;
 use super::proof::{VendorRoot, Verifier};
 use super::proxy::Proxy;
@@ -38,6 +39,7 @@ pub(crate) struct Context {
     pub(crate) auto_sync: bool,
     /// The proxy of the options, which calls to a portal use too.
     pub(crate) proxy: Option<Proxy>,
+    pub(crate) places: Arc<Places>,
 }
 
 impl Context {

@@ -610,6 +610,14 @@ impl AcquireError {
         }
     }
 
+    /// Returns whether this is an outage that a request's wait outlasts. A chosen id that may have
+    /// reached the ledger cannot be sent with another deadline.
+    #[doc(hidden)]
+    pub fn may_be_outlasted(&self, has_chosen_id: bool) -> bool {
+        (self.reason().is_outage() && !self.reason().is_not_allowed())
+            && (!has_chosen_id || matches!(self, Self::NotDone(_)))
+    }
+
     pub(crate) fn failure_mut(&mut self) -> Option<&mut Failure> {
         match self {
             Self::Refused(failure) | Self::NotDone(failure) | Self::Unknown { failure, .. } => {

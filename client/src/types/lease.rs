@@ -89,9 +89,7 @@ pub struct Consumed {
     pub remaining: u64,
     /// The log position of the reply. A node-locked license sets only `stamp_ms`, to the date.
     pub at: LogPlace,
-    /// Whether the charge was verified under a [pinned root](crate::Options::vendor_root). An older
-    /// server or agent sends no proof; see
-    /// [`Consume::require_proof`](crate::Consume::require_proof).
+    /// Whether the charge was verified under a [pinned root](crate::Options::vendor_root).
     pub proved: bool,
 }
 

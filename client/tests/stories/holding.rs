@@ -78,10 +78,11 @@ async fn a_seat_that_survived_an_outage_is_held_again() {
 }
 
 #[tokio::test]
-async fn a_seat_whose_lease_ended_takes_a_free_seat_and_is_lost_without_one() {
+async fn a_seat_whose_lease_ended_takes_a_free_seat_and_is_lost_at_its_pause_limit() {
     let cluster = cluster(1, 1).await;
     let client = client(&cluster).await;
-    let seat = client.acquire(PRODUCT).ttl(Duration::from_secs(3)).send().await.unwrap();
+    let request = client.acquire(PRODUCT).ttl(Duration::from_secs(3)).pause_limit(Duration::ZERO);
+    let seat = request.send().await.unwrap();
     let token = seat.token();
     cluster.skip(Duration::from_secs(60));
     eventually(|| seat.token() > token && seat.standing().is_usable()).await;
@@ -89,7 +90,7 @@ async fn a_seat_whose_lease_ended_takes_a_free_seat_and_is_lost_without_one() {
     let _other = client.acquire(PRODUCT).send().await.unwrap();
     let loss = seat.lost().await;
     let Loss::Ended(failure) = loss else { panic!("{loss:?}") };
-    assert_eq!((failure.outcome, failure.reason), (Outcome::Refused, Reason::LeaseEnded));
+    assert_eq!((failure.outcome, failure.reason), (Outcome::Refused, Reason::NoSeatFree));
 }
 
 #[tokio::test]

@@ -4,6 +4,8 @@ mod acquire;
 mod doubt;
 mod failover;
 mod fallback;
+#[cfg(target_os = "linux")]
+mod fork;
 mod holding;
 mod layers;
 mod overload;

@@ -11,7 +11,7 @@ use super::support::{PRODUCT, client, cluster, eventually};
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn take(client: &Client) -> Seat {
-    client.acquire(PRODUCT).ttl(Duration::from_secs(3)).reacquire().send().await.unwrap()
+    client.acquire(PRODUCT).ttl(Duration::from_secs(3)).send().await.unwrap()
 }
 
 /// The lease expires, another seat takes its place, and `seat` queues behind it.
@@ -95,7 +95,7 @@ async fn activity_keeps_an_idle_seat_during_the_notice_period_and_reacquires_it_
 }
 
 #[tokio::test]
-async fn a_revocation_and_an_expired_license_are_final() {
+async fn a_revocation_and_a_deny_rule_are_final_and_an_expired_license_is_not() {
     let cluster = cluster(1, 1).await;
     let client = client(&cluster).await;
     let revoked = take(&client).await;
@@ -104,12 +104,35 @@ async fn a_revocation_and_an_expired_license_are_final() {
     revoked.release().await.unwrap();
 
     let seat = take(&client).await;
-    let _other = displace(&cluster, &client, &seat).await;
+    let other = displace(&cluster, &client, &seat).await;
     let expired = Fault::Fail(Code::FailedPrecondition, "LICENSE_EXPIRED", Outcome::Refused);
     cluster.everywhere(Some(expired));
-    let loss = seat.until_usable().await;
-    assert!(
-        matches!(&loss, Err(Loss::Ended(why)) if why.reason == Reason::LicenseExpired),
-        "{loss:?}"
-    );
+    eventually(|| {
+        matches!(seat.standing(), Standing::Overdue { why: Some(why) } if why.reason == Reason::LicenseExpired)
+    })
+    .await;
+    other.detach();
+    cluster.skip(MINUTE);
+    cluster.everywhere(None);
+    seat.until_usable().await.unwrap();
+
+    let denied = Fault::Fail(Code::FailedPrecondition, "POLICY_DENIED", Outcome::Refused);
+    cluster.everywhere(Some(denied));
+    let loss = seat.lost().await;
+    assert!(matches!(&loss, Loss::Ended(why) if why.reason == Reason::PolicyDenied), "{loss:?}");
+}
+
+#[tokio::test]
+async fn a_wait_covers_an_outage() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    cluster.everywhere(Some(NO_QUORUM));
+    let patience = Duration::from_millis(100);
+    let repair = async {
+        tokio::time::sleep(10 * patience).await;
+        cluster.everywhere(None);
+    };
+    let (seat, ()) =
+        tokio::join!(client.acquire(PRODUCT).patience(patience).wait(MINUTE).send(), repair);
+    assert!(seat.unwrap().standing().is_usable());
 }

@@ -23,4 +23,5 @@ pub mod single_server;
 mod stale_groups;
 pub mod syncing;
 pub(crate) mod tokens;
+mod units;
 mod virtual_ip;

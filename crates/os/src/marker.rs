@@ -48,8 +48,22 @@ impl Marker {
 /// `ConnectionRefused` if it does not exist, and `WouldBlock` if it was watched too often.
 #[cfg(all(feature = "programs", target_os = "linux"))]
 pub async fn watch(name: &str) -> io::Result<impl Future<Output = ()> + use<>> {
+    watch_of(name, None).await
+}
+
+/// The same, but only if this user has made it. Any user can take a name.
+#[cfg(all(feature = "programs", target_os = "linux"))]
+pub async fn watch_own(name: &str) -> io::Result<impl Future<Output = ()> + use<>> {
+    watch_of(name, Some(nix::unistd::geteuid().as_raw())).await
+}
+
+#[cfg(all(feature = "programs", target_os = "linux"))]
+async fn watch_of(name: &str, uid: Option<u32>) -> io::Result<impl Future<Output = ()> + use<>> {
     // The connection is never accepted. The kernel resets it when the socket closes.
     let connection = tokio::net::UnixStream::connect(format!("\0trine/{name}")).await?;
+    if uid.is_some() && uid != Some(connection.peer_cred()?.uid()) {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
     Ok(async move {
         if connection.readable().await.is_err() {
             // The runtime is ending.

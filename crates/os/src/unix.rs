@@ -1,11 +1,13 @@
 //! Linux, and for the client libraries macOS.
 
 pub mod dirs;
+pub mod fork;
 pub mod fs;
 #[cfg(feature = "programs")]
 pub mod process;
 #[cfg(feature = "programs")]
 pub mod service;
+pub mod sigterm;
 pub mod user;
 
 use std::io;

@@ -7,6 +7,7 @@ mod acl;
 #[cfg(feature = "programs")]
 pub mod console;
 pub mod dirs;
+pub mod fork;
 pub mod fs;
 #[cfg(feature = "programs")]
 pub mod job;

@@ -108,7 +108,7 @@ pub struct Release {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Consume {
     /// Identifies retries of this request.
-    pub key: Option<IdempotencyKey>,
+    pub key: IdempotencyKey,
     /// In lower case.
     pub product: String,
     /// At least 1.

@@ -179,10 +179,7 @@ impl LeaseRequest {
         let nonce = bytes("nonce", self.nonce.as_deref())?;
         let borrow = within("borrow", self.borrow, 1..=366 * DAY)?;
         if borrow.is_some() && key.is_none() {
-            let rule =
-                "send this header with `borrow`, so that a retry can recover a lost response";
-            let problem = Problem::invalid(IdempotencyKey::HEADER, rule);
-            return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
+            return Err(missing_key("with `borrow`, so that a retry can recover a lost response"));
         }
         let has_lock = items.iter().any(|item| !item.release_lock.is_empty());
         if has_lock || nonce.is_some() || borrow.is_some() {
@@ -303,14 +300,21 @@ impl ConsumeRequest {
     ) -> Result<Consume, Problem> {
         within("units", Some(self.units), 1..=UNITS_MAX)?;
         Ok(Consume {
-            key,
             product: product("product", name)?,
             units: self.units,
             user: label("user", self.user)?,
             machine: label("machine", self.machine)?,
             project: label("project", self.project)?.unwrap_or_default(),
+            key: key.ok_or_else(|| {
+                missing_key("with a new value, so that a retry is not charged again")
+            })?,
         })
     }
+}
+
+fn missing_key(how: &str) -> Problem {
+    let problem = Problem::invalid(IdempotencyKey::HEADER, format!("send this header {how}"));
+    problem.with_status(StatusCode::UNPROCESSABLE_ENTITY)
 }
 
 /// Also accepts `60.0`, which JSON Schema counts as an integer.

@@ -168,7 +168,7 @@ async fn holders<B: Backend>(
     post, path = "/v1/products/{product}/consume", tag = "products",
     params(
         ("product" = String, Path, pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", example = "demo", description = "The product's name."),
-        ("Idempotency-Key" = Option<String>, Header, nullable = false, pattern = "^[!-~][ -~]{0,254}$",
+        ("Idempotency-Key" = String, Header, pattern = "^[!-~][ -~]{0,254}$",
             description = "A retry with the same key, identity, product and units within 24 hours consumes at most once. After an error it is tried again."),
     ),
     request_body = ConsumeRequest,
@@ -176,7 +176,7 @@ async fn holders<B: Backend>(
         (status = 200, description = "The units are consumed.", body = Consumed),
         (status = 404, description = "The product has no license."),
         (status = 409, description = "Too few units are left."),
-        (status = 422, description = "The Idempotency-Key was used with another request."),
+        (status = 422, description = "The Idempotency-Key is missing, or was used with another request."),
     ),
 )]
 async fn consume<B: Backend>(
@@ -187,12 +187,8 @@ async fn consume<B: Backend>(
     let body: ConsumeRequest = read_json(&head.headers, body).await?;
     let key = IdempotencyKey::read(&head.headers, "consume")?;
     let request = body.validate(&path_parameter(&mut head).await, key)?;
-    let has_key = request.key.is_some();
-    match backend.consume(&head.extensions, request).await {
-        Ok(units_left) => Ok(Json(Consumed { units_left })),
-        Err(problem) if has_key => Err(problem.for_consume_with_key()),
-        Err(problem) => Err(problem),
-    }
+    let units_left = backend.consume(&head.extensions, request).await;
+    Ok(Json(Consumed { units_left: units_left.map_err(Problem::for_consume_with_key)? }))
 }
 
 /// Empty, and thus invalid, if it is not UTF-8.

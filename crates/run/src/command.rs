@@ -18,7 +18,9 @@ use common::exit::Exit;
 use common::failure::Failure;
 use supervisor::job::{self, Control, Job, Program, Standby};
 use supervisor::signals::{self, Signal, Signals};
-use supervisor::{Report, Status};
+use supervisor::systemd::Unit;
+use supervisor::{Report, Status, orphan};
+use trine_client::clock::{BootClock, Clock};
 use trine_client::{Reason, Seat};
 use trine_os::marker::Marker;
 
@@ -28,21 +30,19 @@ use crate::lease::{self, Lease};
 use crate::pause::Rules;
 use crate::protected::{self, Decrypted, Encrypted};
 use crate::request::{self, Name, Wish};
-use crate::{idle, probe};
+use crate::{courier, idle, probe};
 
 const GRACE_DEFAULT: Duration = Duration::from_secs(10);
-/// A queued request cannot wait longer.
-const PAUSE_LIMIT_MAX: Duration = Duration::from_hours(24);
 
 /// Hold a seat while a program runs
 ///
 /// Acquires a seat, runs the program, renews the seat, and releases it when the
 /// program ends. Several products are granted all or none.
 ///
-/// While no server answers, the job goes on for the rest of its lease and the license's
-/// outage tolerance. It is then paused, and continues when it has a seat again. If the seat is
-/// revoked, the license ends or the pause reaches its limit, the program and all its descendants
-/// get SIGTERM, then SIGKILL. They are also killed if `trine` itself is killed.
+/// Only a decision, such as a revocation, ends the job at once: the program and all its
+/// descendants get SIGTERM, then SIGKILL. If the seat is lost in any other way, the job is paused,
+/// and continues when it has a seat again. It waits for a server without a limit, and 72 hours
+/// for a license that has ended. The job is killed if `trine` itself is killed.
 ///
 /// The program's environment has TRINE_PRODUCT, TRINE_LICENSE, TRINE_TOKEN (the
 /// seat number, which increases with every grant), TRINE_COUNT, TRINE_FEATURE_MAP,
@@ -65,7 +65,7 @@ Examples:
   trine run cad-pro --wait 10m --no-seat-exit-code 75 -- ./nightly-build.sh
   trine run cad-pro --ttl 5m --grace 30s -- ./solver --save-on-term
   trine run cad-pro --pause-limit 12h -- ./solver
-  trine run cad-pro --on-loss suspend -- ./solver
+  trine run cad-pro --on-loss terminate -- ./solver
   trine run cad-pro --idle-cpu 2 -- ./editor
   trine run cad-pro --or cad-basic --project bridge -- ./editor
   trine run cad-pro --wait-descendants -- ./launcher
@@ -78,17 +78,16 @@ pub struct Run {
     #[command(flatten)]
     pub(crate) wish: Wish,
     /// Time between SIGTERM and SIGKILL; at most a quarter of the TTL when the seat is lost
-    /// [default: 10s]
+    /// [default: 10s, and 10m for processes that outlive the program]
     #[arg(long, value_name = "TIME", value_parser = parse_short_duration)]
     pub(crate) grace: Option<Duration>,
-    /// What to do with the job when its seat is lost [default: terminate with --ttl or --grace,
-    /// else TRINE_ON_LOSS, else pause]
+    /// What to do with the job when its seat is lost [default: TRINE_ON_LOSS, else pause]
     #[arg(long, value_enum, value_name = "ACTION")]
     on_loss: Option<OnLoss>,
-    /// End a job that an outage has paused for this long, not counting a grant freeze: up to a day
-    #[arg(long, value_name = "TIME", default_value = "2h", value_parser = parse_short_duration)]
-    pub(crate) pause_limit: Duration,
-    /// Pause the job while it has no seat, and take a new one: short for --on-loss suspend
+    /// End a job that has been paused for this long, not counting a grant freeze [default: none]
+    #[arg(long, value_name = "TIME", value_parser = parse_short_duration)]
+    pub(crate) pause_limit: Option<Duration>,
+    /// Queue again even after a revocation: short for --on-loss suspend
     #[arg(long, conflicts_with = "on_loss")]
     reacquire: bool,
     /// Count the job as idle while it uses less than this percentage of one core
@@ -116,11 +115,11 @@ pub struct Run {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnLoss {
-    /// Stop the job during an outage, up to --pause-limit; terminate it for any other cause
+    /// Stop the job until it has a seat again, unless a decision has ended the seat
     Pause,
     /// Send SIGTERM, then SIGKILL
     Terminate,
-    /// Stop the job until it has a seat again; --wait, if given, limits the time
+    /// Stop the job whatever the cause; --wait, if given, limits the time
     Suspend,
 }
 
@@ -128,10 +127,6 @@ impl Run {
     /// Runs the program under a seat, and returns its exit code.
     pub fn run(mut self, call: &Call) -> Result<Exit, Failure> {
         self.on_loss = self.chosen_on_loss()?;
-        if self.pause_limit > PAUSE_LIMIT_MAX {
-            let why = Failure::usage("--pause-limit is longer than a day");
-            return Err(why.next("--on-loss suspend waits without a limit"));
-        }
         if self.deliver_releases {
             trine_os::process::drop_inheritance();
         }
@@ -144,11 +139,11 @@ impl Run {
             let Wish { pinned, products, alternatives, .. } = &self.wish;
             let connection = connect_job(call, pinned, products, alternatives, marker).await?;
             if self.deliver_releases {
-                connection.client.deliver_releases().await;
+                connection.client.deliver_releases(&courier::notes()).await;
                 return Ok(Exit::Done);
             }
             let signals = Signals::block()?;
-            let result = self.with_seat(standby, &connection, &signals, call.console).await;
+            let result = self.with_seat(standby, &connection, &signals, call).await;
             signals::unblock_interrupt();
             let is_read = trine_os::log::flush();
             match result {
@@ -181,7 +176,6 @@ impl Run {
         match self.on_loss {
             _ if self.reacquire => Ok(Some(OnLoss::Suspend)),
             Some(chosen) => Ok(Some(chosen)),
-            None if self.wish.ttl.or(self.grace).is_some() => Ok(Some(OnLoss::Terminate)),
             None => admin::context::environment("TRINE_ON_LOSS").map(parse).transpose(),
         }
     }
@@ -195,8 +189,9 @@ impl Run {
         standby: Option<Standby>,
         connection: &Connection,
         signals: &Signals,
-        console: Console,
+        call: &Call,
     ) -> Result<Status, Failure> {
+        let (console, unit) = (call.console, Unit::connect());
         let program = self.command[0].as_ref();
         let encrypted = if self.protected {
             Some(Encrypted::open(program, &self.wish.products[0].name)?)
@@ -206,21 +201,32 @@ impl Run {
         };
         let excuse = probe::excuse();
         let (holder, name) = (self.holder(), Name::default());
-        let cancel = signals.termination();
-        let seats = request::take(connection, console, &self.wish, &holder, &name, cancel)
-            .await
-            .map_err(|failure| self.no_seat(failure))?;
+        let began = BootClock.now();
+        let take = async {
+            tokio::select! {
+                () = orphan::until_released() => {}
+                signal = signals.termination() => return Err(Failure::signalled(signal?, "canceled")),
+            }
+            request::take(connection, console, &self.wish, &holder, &name, signals.termination())
+                .await
+        };
+        let seats = tokio::select! {
+            seats = take => seats.map_err(|failure| self.no_seat(failure))?,
+            never = unit.excuse(true) => match never {},
+        };
+        unit.has_waited(BootClock.now().since(began));
         lease::warn_of_short_ttl(self, &seats, console);
         for seat in &seats {
             request::notices(&seat.details()).for_each(|notice| console.progress(notice));
         }
-        let started = self.start(standby, encrypted, connection, &seats, signals).await;
+        let started = self.start(standby, encrypted, connection, &seats, (signals, &unit)).await;
         drop(excuse);
         // The job shares standard error, and may fill it. Renewals must not wait for its reader.
         let console = console.queued();
-        let mut lease = Lease::new(self, connection, console, seats);
+        let mut lease = Lease::new(self, connection, (console, call.world), &unit, seats);
         let result = match started {
             Ok((mut job, control)) => {
+                unit.relay();
                 let result = self.follow(&mut job, &control, &mut lease, signals, console).await;
                 job.finish(control).await;
                 result
@@ -237,7 +243,7 @@ impl Run {
         encrypted: Option<Encrypted>,
         connection: &Connection,
         seats: &[Seat],
-        signals: &Signals,
+        (signals, unit): (&Signals, &Unit),
     ) -> Result<(Job, Control), Failure> {
         let decrypted = match encrypted {
             Some(encrypted) => tokio::select! {
@@ -251,8 +257,8 @@ impl Run {
         signals.discard_pending()?;
         let program = Program { executable: &executable, argv: &self.command };
         match standby {
-            Some(standby) => standby.start(&program, seats, signals),
-            None => Job::start(&program, seats, signals),
+            Some(standby) => standby.start(&program, seats, (signals, unit)),
+            None => Job::start(&program, seats, (signals, unit)),
         }
     }
 
@@ -279,12 +285,12 @@ impl Run {
                     let terminates = signals.terminates(signal);
                     if signal == Signal::SIGCHLD {
                         supervisor::reap();
-                    } else if terminates && only_descendants {
+                    } else if terminates && only_descendants && (cancelled_by.is_none() || signal == Signal::SIGTERM) {
                         cancelled_by = Some(signal);
-                        driver.clean_up();
+                        driver.clean_up(self.grace);
                     } else {
-                        // A program may survive the others; its descendants then keep the seat if asked.
-                        shutting_down |= terminates && (signal == Signal::SIGTERM || !self.wait_descendants);
+                        // A program may survive the others, as a prompt survives Ctrl-C.
+                        shutting_down |= terminates && signal == Signal::SIGTERM;
                         driver.forward(received, signals.is_urgent(signal));
                     }
                 }
@@ -298,8 +304,8 @@ impl Run {
                         if !has_descendants || loss.is_some() {
                             continue;
                         }
-                        if shutting_down || matches!(exited, Status::Signal(_)) || (driver.is_paused() && !self.wait_descendants) {
-                            driver.clean_up();
+                        if shutting_down || exited.is_by_signal() || (driver.is_paused() && !self.wait_descendants) {
+                            driver.clean_up(self.grace);
                         } else if self.wait_descendants {
                             only_descendants = true;
                         } else {

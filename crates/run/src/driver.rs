@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin::terminal::Console;
 use supervisor::job::Control;
 use supervisor::signals::{Delivery, Signal};
+use trine_client::Verdict;
 use trine_client::clock::{BootClock, Clock, Moment};
 
 use crate::pause::{Event, Machine, Rules, State};
@@ -13,7 +14,6 @@ use crate::pause::{Event, Machine, Rules, State};
 pub(crate) struct Driver<'a> {
     pub(crate) control: &'a Control,
     machine: RefCell<Machine>,
-    grace: Duration,
     console: Console,
     signal_count: Cell<u64>,
     /// The user was told that the paused job runs for a signal.
@@ -25,7 +25,6 @@ impl<'a> Driver<'a> {
         Self {
             control,
             machine: Machine::new(rules, control.deadline()).into(),
-            grace: rules.grace,
             console,
             signal_count: Cell::new(0),
             is_handling_signal: Cell::new(false),
@@ -54,8 +53,8 @@ impl<'a> Driver<'a> {
     }
 
     /// Lets time pass in a pause. Returns `false` at its limit.
-    pub(crate) fn wait(&self, counts_from: Moment) -> bool {
-        self.step(Event::Waiting { counts_from });
+    pub(crate) fn wait(&self, (verdict, counts_from): (Verdict, Moment)) -> bool {
+        self.step(Event::Waiting { verdict, counts_from });
         if self.time_left().is_zero() && self.is_handling_signal.take() {
             self.console.note("trine: the job is paused again");
         }
@@ -87,9 +86,9 @@ impl<'a> Driver<'a> {
         self.signal_count.get()
     }
 
-    /// Terminates what the program has left running.
-    pub(crate) fn clean_up(&self) {
-        self.control.clean_up(self.grace);
+    /// Terminates what the program has left running. `limit` replaces the usual time to save.
+    pub(crate) fn clean_up(&self, limit: Option<Duration>) {
+        self.control.clean_up(limit);
         self.step(Event::Signal { is_termination: true });
     }
 

@@ -7,19 +7,22 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::terminal::Console;
+use admin::world::World;
 use common::dates::show_duration;
-use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::future::{join_all, select_all};
 use supervisor::desktop::Notice;
 use supervisor::input::Input;
 use supervisor::job::Control;
+use supervisor::orphan::Courier;
+use supervisor::systemd::Unit;
 use tokio::time::{sleep, timeout};
 use trine_client::clock::{BootClock, Clock};
-use trine_client::{Grant, Loss, Reason, Seat, Standing};
+use trine_client::{Grant, Loss, Reason, ReleaseNote, Seat, Standing, Verdict};
 
-use crate::command::{OnLoss, Run, is_temporary};
+use crate::command::{OnLoss, Run};
 use crate::driver::Driver;
+use crate::ending::Warnings;
 use crate::idle::{self, Meter};
 use crate::pause::{BORROW_ENDING, Cause, Event, GRACE_DIVISOR, State};
 use crate::request::{self, Name, SETTLE_MAX, Wish};
@@ -41,7 +44,12 @@ pub(crate) struct Lease<'a> {
     run: &'a Run,
     connection: &'a Connection,
     console: Console,
+    world: World,
+    unit: &'a Unit,
     seats: Vec<Seat>,
+    /// The leases that the supervisor would release.
+    notes: Vec<ReleaseNote>,
+    warnings: Warnings,
     /// What a new request asks for: of any alternatives, only the one that the job started with.
     wish: Wish,
     meter: Option<Meter>,
@@ -55,7 +63,8 @@ impl<'a> Lease<'a> {
     pub(crate) fn new(
         run: &'a Run,
         connection: &'a Connection,
-        console: Console,
+        (console, world): (Console, World),
+        unit: &'a Unit,
         seats: Vec<Seat>,
     ) -> Self {
         let wish = run.wish.settled_on(&seats[0].grant().product);
@@ -63,7 +72,11 @@ impl<'a> Lease<'a> {
             run,
             connection,
             console,
+            world,
+            unit,
             seats,
+            notes: Vec::new(),
+            warnings: Warnings::default(),
             wish,
             meter: run.idle_cpu.map(Meter::new),
             input: None,
@@ -79,13 +92,15 @@ impl<'a> Lease<'a> {
                 self.note_termination(&loss);
                 return loss;
             };
-            if let Err(why) = self.pause(job, paused.cause, &loss).await {
+            let unit = self.unit;
+            let regained = tokio::select! {
+                regained = self.pause(job, paused.cause, &loss) => regained,
+                never = unit.excuse(false) => match never {},
+            };
+            if let Err(why) = regained {
                 job.step(Event::Refused);
                 self.note_termination(format_args!("the pause is over: {}", why.message()));
-                let is_taken_away = [Reason::SeatRevoked, Reason::LeaseEnded].map(Reason::as_str);
-                let is_outage =
-                    paused.cause == Cause::Outage && !is_taken_away.contains(&why.reason());
-                return if is_outage { loss } else { why };
+                return why;
             }
             job.step(Event::Regained);
             self.console.note("trine: a seat is held again; continuing the job");
@@ -107,6 +122,11 @@ impl<'a> Lease<'a> {
                 Event::Seat(view)
             };
             let State::Running(running) = job.step(event) else { return loss };
+            self.update_courier(job.control);
+            if let Some(warning) = self.warnings.due(&self.seats, (self.world.wall)()) {
+                self.console.note(format_args!("trine: {warning}"));
+                self.notice().license_ends();
+            }
             self.seats.iter().zip(&mut warned).for_each(|(seat, warned)| self.warn(seat, warned));
             // After the warning, because the scan of /proc can be slow.
             let (input, has_notice) = (self.input.take(), self.seats.iter().any(is_idle));
@@ -117,6 +137,20 @@ impl<'a> Lease<'a> {
             let changed = changes.iter_mut().map(|changes| Box::pin(changes.changed()));
             let _ = timeout(interval, select_all(changed)).await;
         }
+    }
+
+    fn update_courier(&mut self, job: &Control) {
+        let notes: Vec<_> = self.seats.iter().flat_map(Seat::release_notes).collect();
+        if notes != self.notes {
+            let (arguments, variable) = (courier::arguments(), courier::variable(&notes));
+            job.set_courier(Courier { arguments, variable });
+            self.notes = notes;
+        }
+    }
+
+    fn notice(&self) -> Notice {
+        let name = Path::new(&self.run.command[0]).file_name().unwrap_or_default();
+        Notice::new(name.display().to_string())
     }
 
     fn is_still_idle(&self) -> bool {
@@ -131,10 +165,10 @@ impl<'a> Lease<'a> {
     fn note_pause(&self, cause: Cause, loss: &Failure) {
         let paused = format!("trine: {}; the job is paused until it has a seat", loss.message());
         self.console.note(match cause {
-            Cause::Outage => {
-                format!("{paused}, for {} at most", show_duration(self.run.pause_limit))
+            Cause::Outage if let Some(limit) = self.run.pause_limit => {
+                format!("{paused}, for {} at most", show_duration(limit))
             }
-            Cause::Sleep | Cause::Suspend => paused,
+            Cause::Outage | Cause::Sleep | Cause::Suspend => paused,
             Cause::Idle if self.is_still_idle() => {
                 "trine: the job is still idle; stopping it again".into()
             }
@@ -175,12 +209,12 @@ impl<'a> Lease<'a> {
     ) -> Result<(), Failure> {
         let _excuse = probe::excuse();
         self.note_pause(cause, loss);
+        self.wish.served = Some((self.seats.iter().map(Seat::served).collect(), self.world));
         let retry = if cause == Cause::Idle { self.until_needed(job).await } else { None };
         let waiting = Arc::new(Waiting::new(loss.clone()));
-        let name = Path::new(&self.run.command[0]).file_name().unwrap_or_default();
-        let mut notice = Notice::new(name.display().to_string());
+        let mut notice = self.notice();
         let until_limit = async {
-            while job.wait(waiting.counts_from()) {
+            while job.wait(waiting.terms()) {
                 notice.paused();
                 sleep(POLL_INTERVAL).await;
             }
@@ -216,15 +250,14 @@ impl<'a> Lease<'a> {
             return self.take(cause, waiting).await;
         }
         // A job that named no features goes on with those that it has read.
-        let keeps_features = cause == Cause::Outage && self.wish.features == 0;
+        let keeps_features = cause != Cause::Suspend && self.wish.features == 0;
         if !keeps_features {
             self.seats.iter().for_each(Seat::accept_other_features);
         }
         if self.recovers(waiting).await {
             return Ok(());
         }
-        let taken_away = self.seats.iter().find(|seat| status::is_taken_away(seat));
-        if let Some(seat) = taken_away.filter(|_| cause == Cause::Outage) {
+        if let Some(seat) = self.seats.iter().find(|it| is_lost(it) && cause != Cause::Suspend) {
             return Err(lost(&seat.grant().product, &seat.standing()));
         }
         let was_revoked = self.seats.iter().any(status::is_revoked);
@@ -250,7 +283,10 @@ impl<'a> Lease<'a> {
                 return Ok(());
             }
             let reason = Reason::FeatureMissing.as_str();
-            waiting.failed(Failure::refused(reason, "no free seat has the job's features"));
+            waiting.failed(
+                Failure::refused(reason, "no free seat has the job's features"),
+                Verdict::Lapse,
+            );
             waiting.note_freeze(false);
             self.give_up(true).await;
             sleep(RETRY_INTERVAL).await;
@@ -271,13 +307,18 @@ impl<'a> Lease<'a> {
             }
             // Several products must be asked for together. After a restore, that request goes
             // before new programs only if it arrives during the freeze.
-            let is_scattered = self.seats.len() > 1 && (status::is_queued(seat) || is_frozen);
+            let is_scattered =
+                self.seats.len() > 1 && (self.seats.iter().any(status::is_refused) || is_frozen);
             // A stopped job reports no activity, so it would never get an idle seat back.
             if is_scattered || is_idle(seat) {
                 return false;
             }
             waiting.note_freeze(is_frozen);
-            waiting.failed(lost(&seat.grant().product, &standing));
+            let why = lost(&seat.grant().product, &standing);
+            if status::is_refused(seat) && why.message() != waiting.why().message() {
+                self.console.note(format_args!("trine: {}", why.message()));
+            }
+            waiting.failed(why, seat.verdict());
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -298,12 +339,7 @@ impl<'a> Lease<'a> {
         wish.wait = Some(Duration::MAX);
         // After a restore, an idle job has no claim to go before new ones.
         wish.waiting = (cause != Cause::Idle).then(|| Arc::clone(waiting));
-        wish.may_pass = Some(match cause {
-            Cause::Suspend | Cause::Idle => {
-                |failure| matches!(failure.exit(), Exit::Refused | Exit::Unreachable)
-            }
-            Cause::Outage | Cause::Sleep => is_temporary,
-        });
+        wish.outlasts = Some(if cause == Cause::Suspend { Verdict::End } else { Verdict::Lapse });
         self.seats = request::take(connection, console, &wish, &holder, &name, pending()).await?;
         Ok(())
     }
@@ -313,8 +349,11 @@ impl<'a> Lease<'a> {
         let is_ending = |seat: &Seat| {
             seat.details().borrowed && usable_until(seat) < BootClock.now() + BORROW_ENDING
         };
-        let needs_settling =
-            self.seats.is_empty() || self.seats.iter().any(|seat| is_lost(seat) || is_ending(seat));
+        let needs_settling = self.seats.is_empty()
+            || self
+                .seats
+                .iter()
+                .any(|it| is_lost(it) || !it.standing().is_usable() || is_ending(it));
         let held = self.seats.drain(..).filter(|seat| !is_lost(seat)).collect();
         self.release_all(held).await;
         if needs_settling {

@@ -12,6 +12,7 @@ pub mod request;
 mod command;
 mod courier;
 mod driver;
+mod ending;
 mod idle;
 mod lease;
 mod pause;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use trine_client::clock::Moment;
 use trine_client::hold::Hold;
+use trine_client::{PauseClock, Verdict};
 
 use crate::command::OnLoss;
 
@@ -19,8 +20,6 @@ pub(crate) const GRACE_DIVISOR: u32 = 4;
 const GRACE_WITHOUT_SEAT_MAX: Duration = Duration::from_mins(10);
 /// Events come every second. After a longer gap, the machine has slept or `trine` was stopped.
 const GAP_MAX: Duration = Duration::from_secs(5);
-/// Even a job without time to wait gets this long for a server's answer.
-const LIMIT_MIN: Duration = Duration::from_secs(5);
 /// Within this time of its end, a borrowed seat may be asking for an ordinary lease.
 pub(crate) const BORROW_ENDING: Duration = Duration::from_secs(15);
 const STOPPED: Moment = Moment(Duration::ZERO);
@@ -31,7 +30,7 @@ pub(crate) struct Rules {
     pub(crate) on_loss: OnLoss,
     pub(crate) grace: Duration,
     pub(crate) ttl: Duration,
-    pub(crate) pause_limit: Duration,
+    pub(crate) pause_limit: Option<Duration>,
     pub(crate) wait: Option<Duration>,
 }
 
@@ -42,7 +41,7 @@ pub(crate) enum Event {
     /// The job was continued to look for work, and has none.
     StillIdle,
     /// A paused job has no seat yet. Time before `counts_from` does not count toward its limit.
-    Waiting { counts_from: Moment },
+    Waiting { verdict: Verdict, counts_from: Moment },
     /// A paused job has its seats again.
     Regained,
     /// Waiting cannot help.
@@ -66,16 +65,17 @@ pub(crate) struct View {
 /// What is in the way of the next renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// Nothing, an outage, or what an outage has caused.
+    /// Nothing, or what only pauses a job.
     Temporary,
     Idle,
     Revoked,
-    /// Any other refusal, such as the end of the license.
+    /// Any other decision, such as a deny rule.
     Permanent,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
+    /// An outage, or anything else that is no decision.
     Outage,
     /// System sleep or Ctrl-Z has delayed the renewal.
     Sleep,
@@ -106,9 +106,7 @@ pub(crate) struct Running {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Paused {
     pub(crate) cause: Cause,
-    /// How much longer the job may wait.
-    left: Duration,
-    checked: Moment,
+    clock: PauseClock,
     /// The running time that this pause has given, including what has not passed yet.
     given: Duration,
     was_terminated: bool,
@@ -151,8 +149,8 @@ impl Machine {
             (State::Paused(paused), Event::Signal { is_termination }) => {
                 State::Paused(self.run_for_signal(paused, is_termination, now))
             }
-            (State::Paused(paused), Event::Waiting { counts_from }) => {
-                self.wait(paused, counts_from, now)
+            (State::Paused(paused), Event::Waiting { verdict, counts_from }) => {
+                self.wait(paused, verdict, counts_from, now)
             }
             (State::Paused(_), Event::Regained) => State::Running(Running::default()),
             (State::Paused(paused), Event::Refused) => self.end_pause(paused, now),
@@ -226,13 +224,12 @@ impl Machine {
 
     fn pause(&mut self, cause: Cause, now: Moment) -> State {
         let limit = match cause {
-            Cause::Outage => Some(self.rules.pause_limit),
+            Cause::Outage => self.rules.pause_limit,
             Cause::Suspend => self.rules.wait,
             Cause::Sleep | Cause::Idle => None,
         };
-        let left = limit.map_or(Duration::MAX, |limit| limit.max(LIMIT_MIN));
-        let paused =
-            Paused { cause, left, checked: now, given: Duration::ZERO, was_terminated: false };
+        let clock = PauseClock::new(limit, now);
+        let paused = Paused { cause, clock, given: Duration::ZERO, was_terminated: false };
         self.run_until = STOPPED;
         // The job may be saving, or a shell has just signalled and continued it.
         let is_termination =
@@ -243,12 +240,12 @@ impl Machine {
         State::Paused(paused)
     }
 
-    fn wait(&mut self, mut paused: Paused, counts_from: Moment, now: Moment) -> State {
-        if now.since(paused.checked) <= GAP_MAX {
-            paused.left = paused.left.saturating_sub(now.since(paused.checked.max(counts_from)));
+    fn wait(&mut self, mut paused: Paused, verdict: Verdict, from: Moment, now: Moment) -> State {
+        let verdict = if paused.cause == Cause::Suspend { Verdict::Pause } else { verdict };
+        match paused.clock.is_over(verdict, from, now) {
+            true => self.end_pause(paused, now),
+            false => State::Paused(paused),
         }
-        paused.checked = now;
-        if paused.left.is_zero() { self.end_pause(paused, now) } else { State::Paused(paused) }
     }
 
     /// All signals share one grace period. The first SIGTERM may also draw on the second.

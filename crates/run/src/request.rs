@@ -7,12 +7,15 @@ use std::time::{Duration, UNIX_EPOCH};
 use admin::connection::Connection;
 use admin::terminal::Console;
 use admin::terms::license_until;
+use admin::world::World;
 use clap::Args;
 use common::dates::{parse_date, parse_short_duration};
 use common::exit::Exit;
 use common::failure::Failure;
 use license::product::WallTime;
-use trine_client::{AcquireError, Client, Details, Item, LeaseId, Place, Reason, Seat};
+use trine_client::{
+    AcquireError, Client, Details, Item, LeaseId, Place, Reason, Seat, Served, Verdict,
+};
 
 use crate::checkout::{Product, Requester, parse_count, parse_map};
 use crate::connect::Pinned;
@@ -71,9 +74,12 @@ pub struct Wish {
     /// Further feature bits that a running job needs, by product.
     #[arg(skip)]
     pub(crate) in_use: BTreeMap<String, u32>,
-    /// Which failures the wait outlasts, instead of only outages.
+    /// The gravest failure that the wait outlasts, instead of only outages.
     #[arg(skip)]
-    pub(crate) may_pass: Option<fn(&Failure) -> bool>,
+    pub(crate) outlasts: Option<Verdict>,
+    /// The licenses that a paused job has used, and the clock by which a trial ends.
+    #[arg(skip)]
+    pub(crate) served: Option<(Vec<Served>, World)>,
     /// Present if the request is for a paused job.
     #[arg(skip)]
     pub(crate) waiting: Option<Arc<Waiting>>,
@@ -204,24 +210,26 @@ async fn request(
     }
     let connection =
         Connection { target: connection.target.clone(), client: connection.client.clone() };
-    let (has_id, may_pass, last_reason) =
-        (name.id.is_some(), wish.may_pass, Mutex::new(String::new()));
-    let waiting = wish.waiting.clone();
+    let (has_id, outlasts, last_reason) =
+        (name.id.is_some(), wish.outlasts, Mutex::new(String::new()));
+    let (waiting, served) = (wish.waiting.clone(), wish.served.clone());
     let retry = move |error: &AcquireError| {
         let failure = connection.not_acquired(error);
+        let verdict = served.as_ref().zip(error.failure()).and_then(|((served, world), why)| {
+            served.iter().map(|it| it.after_request(why, (world.wall)())).max()
+        });
+        let verdict = verdict.unwrap_or(Verdict::Pause);
         if let Some(waiting) = &waiting {
-            waiting.failed(failure.clone());
+            waiting.failed(failure.clone(), verdict);
             waiting.note_freeze(false);
         }
-        // An id that may have reached the ledger cannot be used with another deadline.
-        let goes_on = (!has_id || matches!(error, AcquireError::NotDone(_)))
-            && may_pass.unwrap_or(is_outage)(&failure);
+        let goes_on = outlasts.map_or(error.may_be_outlasted(has_id), |most| verdict <= most);
         let is_new = |mut last: MutexGuard<'_, _>| {
             std::mem::replace(&mut *last, failure.reason().to_owned()) != *last
         };
         if goes_on && last_reason.lock().is_ok_and(is_new) {
             let note = format_args!("trine: {}; retrying", failure.message());
-            if may_pass.is_some() { console.note(note) } else { console.progress(note) }
+            if outlasts.is_some() { console.note(note) } else { console.progress(note) }
         }
         goes_on
     };

@@ -4,8 +4,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::failure::Failure;
-use trine_client::Reason;
 use trine_client::clock::{BootClock, Clock, Moment};
+use trine_client::{Reason, Verdict};
 
 /// A server that has not confirmed its grant freeze for this long is down.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -16,21 +16,24 @@ pub(crate) struct Waiting(Mutex<Latest>);
 #[derive(Debug)]
 struct Latest {
     why: Failure,
+    verdict: Verdict,
     /// Time before this does not count toward the limit of the pause.
     counts_from: Moment,
 }
 
 impl Waiting {
     pub(crate) fn new(why: Failure) -> Self {
-        Self(Mutex::new(Latest { why, counts_from: BootClock.now() }))
+        Self(Mutex::new(Latest { why, verdict: Verdict::Pause, counts_from: BootClock.now() }))
     }
 
-    pub(crate) fn failed(&self, why: Failure) {
-        self.latest().why = why;
+    pub(crate) fn failed(&self, why: Failure, verdict: Verdict) {
+        let mut latest = self.latest();
+        (latest.why, latest.verdict) = (why, verdict);
     }
 
     pub(crate) fn queued(&self, is_frozen: bool) {
-        self.failed(Failure::refused(Reason::WaitedInVain.as_str(), "no seat came free in time"));
+        let why = Failure::refused(Reason::WaitedInVain.as_str(), "no seat came free in time");
+        self.failed(why, Verdict::Pause);
         self.note_freeze(is_frozen);
     }
 
@@ -44,8 +47,10 @@ impl Waiting {
         self.latest().counts_from = BootClock.now() + span;
     }
 
-    pub(crate) fn counts_from(&self) -> Moment {
-        self.latest().counts_from
+    /// Which limits apply, and from when.
+    pub(crate) fn terms(&self) -> (Verdict, Moment) {
+        let latest = self.latest();
+        (latest.verdict, latest.counts_from)
     }
 
     /// Why the job has no seat.

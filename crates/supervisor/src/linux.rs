@@ -3,14 +3,17 @@
 pub mod desktop;
 pub mod input;
 pub mod job;
+mod leftovers;
 mod memory;
 pub mod observer;
+pub mod orphan;
 mod protocol;
 mod relay;
 mod session;
 pub mod signals;
 mod spawn;
 mod supervisor;
+pub mod systemd;
 mod tree;
 mod witness;
 

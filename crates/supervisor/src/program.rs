@@ -39,6 +39,13 @@ pub enum Status {
     Signal(i32),
 }
 
+impl Status {
+    /// Windows reports a death by Ctrl-C as `STATUS_CONTROL_C_EXIT`.
+    pub fn is_by_signal(self) -> bool {
+        matches!(self, Self::Signal(_)) || self == Self::Code(0xC000_013A_u32.cast_signed())
+    }
+}
+
 /// Until when the job may run without a renewal.
 pub(crate) fn first_deadline(seats: &[Seat]) -> Moment {
     seats.iter().map(|seat| seat.hold().until()).fold(Moment::NEVER, Moment::min)

@@ -38,7 +38,40 @@ pub mod desktop {
 
         pub fn paused(&mut self) {}
 
+        pub fn license_ends(self) {}
+
         pub fn close(self, _continues: bool) {}
+    }
+}
+
+/// The supervisor dies with the wrapper, so the seats expire.
+pub mod orphan {
+    pub struct Courier {
+        pub arguments: Vec<std::ffi::OsString>,
+        pub variable: (String, String),
+    }
+
+    pub async fn until_released() {}
+}
+
+pub mod systemd {
+    use std::convert::Infallible;
+    use std::future::pending;
+
+    pub struct Unit;
+
+    impl Unit {
+        pub fn connect() -> Self {
+            Self
+        }
+
+        pub fn has_waited(&self, _span: std::time::Duration) {}
+
+        pub async fn excuse(&self, _is_starting: bool) -> Infallible {
+            pending().await
+        }
+
+        pub fn relay(&self) {}
     }
 }
 

@@ -81,7 +81,7 @@ impl Backend for Rest {
     async fn consume(&self, context: &Extensions, request: Consume) -> Result<u64, Problem> {
         let origin = self.origin(context)?;
         let request = v2::ConsumeRequest {
-            id: id_bytes(self.request_id(request.key.as_ref(), &origin.caller)),
+            id: id_bytes(self.request_id(Some(&request.key), &origin.caller)),
             requester: Some(requester(request.user.as_deref(), request.machine.as_deref())),
             product: request.product,
             units: request.units,

@@ -201,7 +201,10 @@ def test_a_cluster_and_its_calls_follow_a_moved_portal(site):
             assert echoes(job)
             site.api.post(f"tickets/{ticket['id']}/suspend")
             assert f"--portal {site.portal.url}" in cluster.run("license", "sync", *portal).stderr
-            assert job.wait(60) == 3 and "[LICENSE_SUSPENDED]" in job.stderr.read()
+            assert "suspended" in next(it for it in job.stderr if "the job is paused" in it)
+            site.api.post(f"tickets/{ticket['id']}/reinstate")
+            cluster.run("license", "sync", *portal)
+            assert echoes(job)
 
 
 def test_a_node_locked_seat_calls_without_a_server(site, tmp_path):

@@ -27,7 +27,6 @@ int main(int argc, char **argv) {
   request = trine_request_new(argc > 1 ? argv[1] : "demo");
   trine_request_set_ttl_ms(request, 10 * 1000);
   trine_request_set_wait_ms(request, 10 * 60 * 1000);
-  trine_request_set_reacquire(request, true);
   trine_request_on_queue(request, on_queue, NULL);
 
   trine_client *client;

@@ -625,12 +625,14 @@ trine_status trine_request_set_features(trine_request *request, uint32_t feature
 // Sets how long a seat stays taken after a crash: 1 s to 24 h, 30 s by default.
 trine_status trine_request_set_ttl_ms(trine_request *request, uint64_t ttl_ms);
 
-// Sets how long to queue for a seat: under 24 h, 0 by default.
+// Sets how long to queue for a seat, or to wait out an outage: under 24 h, 0 by default.
 trine_status trine_request_set_wait_ms(trine_request *request, uint64_t wait_ms);
 
-// Sets whether a seat whose lease has ended, as after a sleep, queues for a new one instead of
-// being lost. It is overdue meanwhile, and comes back with a new token. Off by default.
+// Sets whether a seat may come back from a pause with other features. Off by default.
 trine_status trine_request_set_reacquire(trine_request *request, bool reacquire);
+
+// Sets how long a seat may be overdue before it is lost. There is no limit by default.
+trine_status trine_request_set_pause_limit_ms(trine_request *request, uint64_t limit_ms);
 
 // Sets the label that operators see: up to 128 bytes.
 trine_status trine_request_set_holder(trine_request *request, const char *holder);
@@ -675,7 +677,7 @@ trine_status trine_seat_wait_lost(const trine_seat *seat);
 // then overdue, and the next call acquires it again. Ignores NULL.
 void trine_seat_report_activity(const trine_seat *seat);
 
-// The current state; TRINE_STATE_LOST for NULL and in a forked child.
+// The current state; TRINE_STATE_LOST for NULL. A forked child sees its parent's.
 trine_state trine_seat_state(const trine_seat *seat);
 
 // Takes a snapshot. Free it with trine_seat_info_free().

@@ -153,6 +153,9 @@ class Request {
     return set(trine_request_set_wait_ms, detail::ms(v));
   }
   Request &reacquire(bool on = true) { return set(trine_request_set_reacquire, on); }
+  Request &pause_limit(std::chrono::milliseconds v) {
+    return set(trine_request_set_pause_limit_ms, detail::ms(v));
+  }
   Request &release_date(int64_t unix_seconds) {
     return set(trine_request_set_release_date, unix_seconds);
   }

@@ -137,7 +137,7 @@ pub extern "C" fn trine_request_set_ttl_ms(
     })
 }
 
-/// Sets how long to queue for a seat: under 24 h, 0 by default.
+/// Sets how long to queue for a seat, or to wait out an outage: under 24 h, 0 by default.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_request_set_wait_ms(
     request: Option<&mut trine_request>,
@@ -149,8 +149,7 @@ pub extern "C" fn trine_request_set_wait_ms(
     })
 }
 
-/// Sets whether a seat whose lease has ended, as after a sleep, queues for a new one instead of
-/// being lost. It is overdue meanwhile, and comes back with a new token. Off by default.
+/// Sets whether a seat may come back from a pause with other features. Off by default.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_request_set_reacquire(
     request: Option<&mut trine_request>,
@@ -158,6 +157,18 @@ pub extern "C" fn trine_request_set_reacquire(
 ) -> trine_status {
     set(request, |request| {
         request.reacquire = reacquire;
+        Ok(())
+    })
+}
+
+/// Sets how long a seat may be overdue before it is lost. There is no limit by default.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_request_set_pause_limit_ms(
+    request: Option<&mut trine_request>,
+    limit_ms: u64,
+) -> trine_status {
+    set(request, |request| {
+        request.pause_limit = Some(Duration::from_millis(limit_ms));
         Ok(())
     })
 }

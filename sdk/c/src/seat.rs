@@ -121,7 +121,7 @@ pub extern "C" fn trine_seat_report_activity(seat: Option<&trine_seat>) {
     });
 }
 
-/// The current state; TRINE_STATE_LOST for NULL and in a forked child.
+/// The current state; TRINE_STATE_LOST for NULL. A forked child sees its parent's.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_seat_state(seat: Option<&trine_seat>) -> trine_state {
     match guard(|| Ok(required("seat", seat)?.seat.status().state)) {

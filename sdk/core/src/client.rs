@@ -99,6 +99,14 @@ impl Client {
         Ok(Self(ProcessLocal::new(Started { client, executor, thread: Mutex::new(Some(thread)) })))
     }
 
+    /// Closes the client before SIGTERM ends a program that does not handle it.
+    #[cfg(unix)]
+    pub fn close_at_sigterm(&self) {
+        if let Some((started, delay)) = self.0.get().ok().zip(trine_os::sigterm::Delay::new()) {
+            started.executor.close_at(delay);
+        }
+    }
+
     /// Acquires one [`Seat`] for each item, in order.
     pub fn acquire(&self, request: &Request) -> Result<Task<Vec<Seat>>> {
         let (client, executor) = self.open()?;
@@ -117,11 +125,11 @@ impl Client {
     /// Consumes units exactly once, also across calls with the same `id`. The result is the
     /// number left.
     pub fn consume(&self, product: &str, units: u64, id: Option<&str>) -> Result<Task<u64>> {
-        self.charge(product, units, id, false, |consumed| consumed.remaining)
+        self.charge(product, units, id, None, |consumed| consumed.remaining)
     }
 
-    /// The same. The result also says whether the charge was proved under a pinned root. If that
-    /// `is_required`, a server that cannot prove a charge makes none.
+    /// The same. The result also says whether the charge was proved under a pinned root. Unless
+    /// that `is_required`, a server that cannot prove a charge makes it anyway.
     pub fn consume_with_proof(
         &self,
         product: &str,
@@ -129,7 +137,7 @@ impl Client {
         id: Option<&str>,
         is_required: bool,
     ) -> Result<Task<(u64, bool)>> {
-        self.charge(product, units, id, is_required, |it| (it.remaining, it.proved))
+        self.charge(product, units, id, Some(is_required), |it| (it.remaining, it.proved))
     }
 
     fn charge<T: Send + 'static>(
@@ -137,7 +145,7 @@ impl Client {
         product: &str,
         units: u64,
         id: Option<&str>,
-        requires_proof: bool,
+        requires_proof: Option<bool>,
         result: fn(Consumed) -> T,
     ) -> Result<Task<T>> {
         let (client, executor) = self.open()?;
@@ -145,9 +153,11 @@ impl Client {
         if let Some(id) = id {
             consume = consume.id(request_id(id)?);
         }
-        if requires_proof {
-            consume = consume.require_proof();
-        }
+        let consume = match requires_proof {
+            Some(true) => consume.require_proof(),
+            Some(false) => consume.allow_unproved(),
+            None => consume,
+        };
         Ok(executor.call(async move { Ok(result(consume.send().await?)) }))
     }
 

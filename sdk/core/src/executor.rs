@@ -79,6 +79,24 @@ impl Executor {
         within_release_timeout(RELEASE_TIMEOUT_SHORT, released).await;
     }
 
+    /// Closes when the socket is readable, and keeps `delay` until the thread ends.
+    #[cfg(unix)]
+    pub(crate) fn close_at(
+        &self,
+        (delay, socket): (impl Send + 'static, std::os::unix::net::UnixStream),
+    ) {
+        let closing = self.closing.clone();
+        self.runtime.spawn(async move {
+            let _delay = delay;
+            if let Ok(socket) = tokio::net::UnixStream::from_std(socket)
+                && socket.readable().await.is_ok()
+            {
+                closing.cancel();
+                std::future::pending::<()>().await;
+            }
+        });
+    }
+
     /// Just after a timeout, the releases of this client's other seats are not waited for.
     pub(crate) async fn await_release<T>(&self, release: impl Future<Output = T>) -> Option<T> {
         let is_unanswered = self.is_unanswered.load(Ordering::Relaxed);

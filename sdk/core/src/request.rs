@@ -33,7 +33,7 @@ pub struct Request {
     pub project: Option<String>,
     /// How long a seat stays taken after its holder dies.
     pub ttl: Option<Duration>,
-    /// How long to queue.
+    /// How long to queue, or to wait for the end of an outage.
     pub wait: Duration,
     /// The label shown to operators.
     pub holder: Option<String>,
@@ -43,8 +43,10 @@ pub struct Request {
     pub machine: Option<String>,
     /// When this build of the application was released, in seconds since 1970.
     pub release_date: Option<i64>,
-    /// Whether a seat takes a new lease when its lease has ended.
+    /// Whether a seat may come back from a pause with other features.
     pub reacquire: bool,
+    /// How long a seat may be overdue before it is lost.
+    pub pause_limit: Option<Duration>,
     /// Whether the task reports queue positions, which costs one more call.
     pub report_queue: bool,
 }
@@ -62,6 +64,9 @@ impl Request {
             .wait(self.wait);
         if self.reacquire {
             acquire = acquire.reacquire();
+        }
+        if let Some(limit) = self.pause_limit {
+            acquire = acquire.pause_limit(limit);
         }
         if let Some(ttl) = self.ttl {
             acquire = acquire.ttl(ttl);

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use trine_client::clock::{BootClock, Clock};
 use trine_client::local::Portal;
-use trine_client::{Details, Failure, Grant, Loss, Reason, Standing};
+use trine_client::{Details, Failure, Grant, Inherited, Loss, Reason, Standing};
 
 use crate::executor::Executor;
 use crate::offline::bounded;
@@ -25,7 +25,7 @@ pub enum State {
     Overdue,
     /// Ended by the cluster.
     Lost,
-    /// Released by the application, or inherited through fork.
+    /// Released by the application.
     Released,
 }
 
@@ -54,8 +54,10 @@ pub struct Info {
 }
 
 /// A seat that renews itself. It is released when it is dropped or its client closes.
+/// A forked child can check it and wait for it.
 pub struct Seat {
     shared: ProcessLocal<Arc<Shared>>,
+    inherited: Inherited,
     granted: Info,
 }
 
@@ -82,7 +84,7 @@ struct Shared {
 
 impl Seat {
     pub(crate) fn new(seat: trine_client::Seat, executor: &Executor) -> Self {
-        let granted = Info::of(&seat);
+        let (granted, inherited) = (Info::of(&seat), seat.inherited());
         let shared = Arc::new(Shared {
             standing: seat.watch(),
             seat: RwLock::new(Some(seat)),
@@ -91,7 +93,7 @@ impl Seat {
             release_error: OnceLock::new(),
             executor: executor.clone(),
         });
-        let handle = Self { shared: ProcessLocal::new(Arc::clone(&shared)), granted };
+        let handle = Self { shared: ProcessLocal::new(Arc::clone(&shared)), inherited, granted };
         let ended = shared.released.clone().drop_guard();
         executor.spawn(async move {
             let _ended = ended;
@@ -112,7 +114,7 @@ impl Seat {
     pub fn status(&self) -> Status {
         match self.shared.get() {
             Ok(shared) => shared.status(),
-            Err(forked) => Status { state: State::Released, remaining: Err(forked), risk: None },
+            Err(_) => Status::of(Some(self.inherited.standing())),
         }
     }
 
@@ -131,10 +133,13 @@ impl Seat {
 
     /// Waits until the seat is usable. Fails if it is lost or released, or after `timeout`.
     pub fn until_usable(&self, timeout: Duration) -> Result<Task<()>> {
-        let shared = Arc::clone(self.shared.get()?);
-        if shared.status().is_usable() {
+        if self.status().is_usable() {
             return Ok(Task::new(async { Ok(()) }));
         }
+        let Ok(shared) = self.shared.get().map(Arc::clone) else {
+            let status = self.until_inherited_is(true, timeout);
+            return Ok(Task::new(async { status.await.remaining.map(drop) }));
+        };
         let waiting = AbortOnDropHandle::new(shared.executor.clone().spawn(async move {
             let status = tokio::time::timeout(timeout, shared.until(Status::is_usable)).await;
             status.unwrap_or_else(|_| shared.status()).remaining.map(drop)
@@ -144,13 +149,35 @@ impl Seat {
 
     /// Waits until the seat is overdue, lost or released, and returns the cause.
     pub fn until_lost(&self) -> Result<Task<Error>> {
+        if self.shared.get().is_err() {
+            return Ok(self
+                .until_usable_is(false)?
+                .map(|it| it.remaining.err().unwrap_or_else(released)));
+        }
         Ok(self.losses()?.next()?.map(|loss| loss.unwrap_or_else(released)))
     }
 
     /// Waits until the seat's usability equals `usable`, or the seat is lost or released.
     pub fn until_usable_is(&self, usable: bool) -> Result<Task<Status>> {
-        let shared = Arc::clone(self.shared.get()?);
+        let Ok(shared) = self.shared.get().map(Arc::clone) else {
+            let status = self.until_inherited_is(usable, Duration::MAX);
+            return Ok(Task::new(async { Ok(status.await) }));
+        };
         Ok(Task::new(async move { Ok(shared.until(|status| status.is_usable() == usable).await) }))
+    }
+
+    /// The same in a forked child, for `timeout` at most.
+    fn until_inherited_is(
+        &self,
+        usable: bool,
+        timeout: Duration,
+    ) -> impl Future<Output = Status> + use<> {
+        let mut standing = self.inherited.watch(timeout);
+        async move {
+            // The sender ends with the seat, or at the timeout.
+            drop(standing.wait_for(|it| it.is_usable() == usable).await);
+            Status::of(Some(standing.borrow().clone()))
+        }
     }
 
     /// Calls `on_lost` each time the seat stops being usable. Blocks until it is lost or released.
@@ -280,8 +307,14 @@ impl Shared {
     }
 
     fn status(&self) -> Status {
+        Status::of(self.read(trine_client::Seat::standing))
+    }
+}
+
+impl Status {
+    fn of(standing: Option<Standing>) -> Self {
         let mut risk = None;
-        let (state, remaining) = match self.read(trine_client::Seat::standing) {
+        let (state, remaining) = match standing {
             Some(Standing::Held { until }) => (State::Held, Ok(until)),
             Some(Standing::AtRisk { until, why }) => {
                 risk = Some(Error::seat_lost(&why, &why));
@@ -293,11 +326,9 @@ impl Shared {
             }
             Some(Standing::Lost(Loss::Released)) | None => (State::Released, Err(released())),
         };
-        Status { state, remaining: remaining.map(|until| until.since(BootClock.now())), risk }
+        Self { state, remaining: remaining.map(|until| until.since(BootClock.now())), risk }
     }
-}
 
-impl Status {
     fn is_usable(&self) -> bool {
         self.remaining.is_ok()
     }

@@ -148,6 +148,9 @@ internal static class Lib
     public static extern int trine_request_set_wait_ms(nint request, ulong wait);
 
     [DllImport(Name)]
+    public static extern int trine_request_set_pause_limit_ms(nint request, ulong limit);
+
+    [DllImport(Name)]
     public static extern int trine_request_set_reacquire(nint request, [MarshalAs(UnmanagedType.U1)] bool reacquire);
 
     [DllImport(Name)]

@@ -39,8 +39,11 @@ public sealed partial record SeatRequest(string Product, int Count = 1, string? 
     /// <summary>How long a seat stays taken after a crash: 1 s to 24 h, 30 s by default.</summary>
     public TimeSpan? Ttl { get; init; }
 
-    /// <summary>Whether a seat whose lease has ended queues for a new one instead of being lost.</summary>
+    /// <summary>Whether a seat may come back from a pause with other features.</summary>
     public bool Reacquire { get; init; }
+
+    /// <summary>How long a seat may be overdue before it is lost. There is no limit by default.</summary>
+    public TimeSpan? PauseLimit { get; init; }
 
     /// <summary>The label that operators see: up to 128 bytes.</summary>
     public string? Holder { get; init; }
@@ -104,6 +107,10 @@ public sealed partial record SeatRequest(string Product, int Count = 1, string? 
         Set(Lib.trine_request_set_user, nameof(User), User);
         Set(Lib.trine_request_set_machine, nameof(Machine), Machine);
         Set(Lib.trine_request_set_project, nameof(Project), Project);
+        if (PauseLimit is { } limit)
+        {
+            Check(Lib.trine_request_set_pause_limit_ms(request, Millis(limit, nameof(PauseLimit))));
+        }
         if (Ttl is { } ttl)
         {
             Check(Lib.trine_request_set_ttl_ms(request, Millis(ttl, nameof(Ttl))));

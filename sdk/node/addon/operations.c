@@ -145,6 +145,7 @@ static trine_status read_chunk(call *c, trine_reader *reader) {
   X(setTtl, "Qn", none, trine_request_set_ttl_ms(P(0), N(1)))                                   \
   X(setWait, "Qn", none, trine_request_set_wait_ms(P(0), N(1)))                                 \
   X(setReacquire, "Qn", none, trine_request_set_reacquire(P(0), N(1)))                          \
+  X(setPauseLimit, "Qn", none, trine_request_set_pause_limit_ms(P(0), N(1)))                    \
   X(setHolder, "Qs", none, trine_request_set_holder(P(0), P(1)))                                \
   X(setUser, "Qs", none, trine_request_set_user(P(0), P(1)))                                    \
   X(setMachine, "Qs", none, trine_request_set_machine(P(0), P(1)))                              \

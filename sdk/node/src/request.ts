@@ -11,6 +11,7 @@ export const REQUEST = {
   wait: check.milliseconds,
   ttl: check.milliseconds,
   reacquire: check.flag,
+  pauseLimit: check.milliseconds,
   holder: check.text,
   user: check.text,
   machine: check.text,

@@ -47,8 +47,10 @@ export interface RequestOptions extends Abortable {
   wait?: number | undefined;
   /** How long a seat stays taken after a crash: 1 s to 24 h, 30 s by default. */
   ttl?: number | undefined;
-  /** Whether a seat whose lease has ended, as after a sleep, queues for a new one. */
+  /** Whether a seat may come back from a pause with other features. */
   reacquire?: boolean | undefined;
+  /** How long a seat may be overdue before it is lost. There is no limit by default. */
+  pauseLimit?: number | undefined;
   /** The label that operators see. */
   holder?: string | undefined;
   user?: string | undefined;

@@ -6,6 +6,6 @@ import trine
 
 ROOT = b64decode("YOUR_ROOT")  # The output of: base64 -w0 vendor.root
 
-with trine.Client(vendor_root=ROOT).seat("demo", reacquire=True) as seat:
+with trine.Client(vendor_root=ROOT).seat("demo") as seat:
     seat.wait_usable()  # Before each unit of work; waits during an outage.
     print("licensed")

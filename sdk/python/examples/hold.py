@@ -13,7 +13,6 @@ try:
         sys.argv[1] if len(sys.argv) > 1 else "demo",
         ttl=10,
         wait=600,
-        reacquire=True,
         on_queue=lambda position, length: print(f"waiting: {position} of {length}"),
         on_lost=lambda error: print(f"paused or lost: {error.reason}: {error}"),
     ) as seat:

@@ -6,7 +6,7 @@ import trine
 
 
 async def job(number: int) -> None:
-    async with trine.aio.seat("demo", wait=60, reacquire=True) as seat:
+    async with trine.aio.seat("demo", wait=60) as seat:
         for _ in range(3):
             await seat.wait_usable()
             await asyncio.sleep(0.1)  # A unit of work.

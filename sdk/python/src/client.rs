@@ -29,7 +29,11 @@ impl Client {
         for root in vendor_roots {
             settings.vendor_roots.push(trine_sdk::vendor_root(&root).map_err(exception)?);
         }
-        py.detach(|| trine_sdk::Client::new(&settings)).map(Self).map_err(exception)
+        let client = py.detach(|| trine_sdk::Client::new(&settings)).map_err(exception)?;
+        // `multiprocessing` ends its workers with this signal.
+        #[cfg(unix)]
+        client.close_at_sigterm();
+        Ok(Self(client))
     }
 
     fn acquire(
@@ -44,6 +48,8 @@ impl Client {
                 "ttl" => request.ttl = Some(duration(name, value)?),
                 "wait" => request.wait = duration(name, value)?,
                 "reacquire" => request.reacquire = value.is_truthy()?,
+                "pause_limit" if value.is_none() => {}
+                "pause_limit" => request.pause_limit = Some(duration(name, value)?),
                 "holder" => request.holder = value.extract()?,
                 "user" => request.user = value.extract()?,
                 "machine" => request.machine = value.extract()?,

@@ -212,6 +212,7 @@ public final class Main {
       case "others" -> request;
       case "or" -> request.or(value, 1, null, others);
       case "reacquire" -> request.withReacquire(true);
+      case "pause" -> request.withPauseLimit(millis(value));
       default -> throw new UnsupportedOperationException(name);
     };
   }

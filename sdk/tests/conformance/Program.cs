@@ -192,6 +192,7 @@ internal sealed class Commands : IProgress<QueuePosition>
             Also = [.. request.Also.Select(it => it with { Features = (uint)Number(value) })],
             Alternatives = [.. request.Alternatives.Select(it => it with { Features = (uint)Number(value) })],
         },
+        ["pause", var value] => request with { PauseLimit = Millis(value) },
         ["reacquire", _] => request with { Reacquire = true },
         _ => throw new NotSupportedException(option),
     };

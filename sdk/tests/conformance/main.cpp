@@ -77,6 +77,7 @@ static Words acquire(const Words &words) {
     if (name == "version") request.version(value);
     if (name == "features") request.features(bits(value));
     if (name == "or") request.alternative(value, 1, "", others);
+    if (name == "pause") request.pause_limit(ms(value));
     if (name == "reacquire") request.reacquire();
   }
   auto queued = [](uint32_t position, uint32_t length, void *) {

@@ -197,6 +197,7 @@ func acquire(ctx context.Context, products []string, options map[string]string) 
 		},
 	}
 	needing := client.WithFeatures(products[0], uint32(number(options["features"])))
+	needing = needing.WithPauseLimit(duration(options["pause"]))
 	others := uint32(number(options["others"]))
 	if product := options["or"]; product != "" {
 		request.Alternatives = []trine.Item{{Product: product}}

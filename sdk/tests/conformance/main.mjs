@@ -45,7 +45,7 @@ const commands = {
   },
   close: () => client().close(),
   async acquire(list, ...words) {
-    const { wait, ttl, count, version, or, reacquire, features, others } = named(words);
+    const { wait, ttl, count, version, or, reacquire, pause, features, others } = named(words);
     const [product = '', ...more] = list.split(',');
     const item = { count: number(count), version, features: number(features) };
     /** @param {string} product */
@@ -56,6 +56,7 @@ const commands = {
       wait: number(wait),
       ttl: number(ttl),
       reacquire: reacquire === '1',
+      pauseLimit: number(pause),
       onQueue: (position, length) => print('queued', position, length),
       onLost: (error, lost) =>
         (more.length === 0 || lost === seats[0]) && print('lost', error.reason, error.code),

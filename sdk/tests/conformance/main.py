@@ -62,6 +62,7 @@ def keywords(words):
         "count": ("count", int),
         "version": ("version", str),
         "or": ("alternatives", str.split),
+        "pause": ("pause_limit", seconds),
         "reacquire": ("reacquire", bool),
     }
     pairs = (word.split("=") for word in words)

@@ -202,6 +202,7 @@ impl App {
                 "features" => request.features(value.parse()?),
                 "others" => request,
                 "or" => request.or(item(value)),
+                "pause" => request.pause_limit(ms(value)?),
                 "reacquire" => request.reacquire(),
                 _ => panic!("unknown option {name}"),
             };

@@ -8,6 +8,7 @@ import os
 import signal
 import socket
 import tempfile
+import time
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -380,7 +381,7 @@ def activated(cluster, hosting, start):
     return product["name"], list(apps), act
 
 
-def test_a_suspension_has_its_code_as_a_problem_a_risk_and_a_loss(cluster, activated):
+def test_a_suspension_has_its_code_as_a_problem_a_risk_and_a_pause(cluster, activated):
     product, apps, act = activated
     each(apps, "client", root=cluster.vendor_root)
     each(apps, "acquire", product, ttl=9000)
@@ -393,6 +394,9 @@ def test_a_suspension_has_its_code_as_a_problem_a_risk_and_a_loss(cluster, activ
     for app in apps:
         eventually(lambda app=app: app("risk") == suspended)
     assert [app.event("lost") for app in apps] == [suspended] * len(apps)
+    # The seat is only paused, and the client finds the reinstatement by itself.
+    act("reinstate")
+    each(apps, "wait-usable")
 
 
 def test_a_client_syncs_before_it_refuses_unless_that_is_off(cluster, activated):
@@ -518,45 +522,27 @@ def test_an_idle_seat_is_freed_and_comes_back_with_its_user(cluster, everyone):
         app("release")
 
 
-def test_unix_a_seat_comes_back_after_a_sleep_unless_others_have_taken_all(
-    cluster, start, everyone
-):
-    others = [start(language) for language in PROGRAMS]
-    each(everyone, "acquire", "cad-pro", ttl=3000)
-    each(others, "acquire", "demo", ttl=3000)
+def test_unix_a_seat_that_others_took_in_a_sleep_queues_up_to_its_limit(cluster, start, everyone):
+    limited = [start(language) for language in PROGRAMS]
+    each(everyone, "acquire", "demo", ttl=3000)
+    each(limited, "acquire", "demo", ttl=3000, pause=1000)
     tokens = [app.token() for app in everyone]
-    for app in everyone + others:
+    for app in everyone + limited:
         app.process.send_signal(signal.SIGSTOP)
-    eventually(lambda: not sdk.held(cluster))
-    taken = cluster.json("acquire", "demo:50", "--ttl", "5m")
-    for app in everyone + others:
+    taken = cluster.json("acquire", "demo:50", "--ttl", "5m", "--wait", "1m")
+    for app in everyone + limited:
         app.process.send_signal(signal.SIGCONT)
-    for app, other, token in zip(everyone, others, tokens, strict=True):
+    for app in limited:
         app.event("lost")
-        # These also report an overdue seat again when it is lost.
-        repeats = other.language in ("java", "dotnet", "node", "go")
-        while other.event("lost")[0] not in ("LEASE_ENDED", "NO_SUCH_LEASE") and repeats:
-            pass
+        with refused("NO_SEAT_FREE"):
+            app("wait-usable")
+    sdk.expect_usage(cluster, seats=1, waiting=len(everyone))
+    cluster.run("release", taken["lease"], "--token", taken["token"])
+    for app, token in zip(everyone, tokens, strict=True):
+        app.event("lost")
         app("wait-usable")
         assert app.token() > token
-        with refused("LEASE_ENDED", "NO_SUCH_LEASE"):
-            other("wait-usable")
-    each(everyone + others, "release")
-    cluster.run("release", taken["lease"], "--token", taken["token"])
-
-
-@pytest.mark.parametrize("language", PROGRAMS)
-def test_unix_a_seat_that_reacquires_queues_after_a_sleep(cluster, start, language):
-    app = start(language)
-    app("acquire", "demo", ttl=1000, reacquire=1)
-    app.process.send_signal(signal.SIGSTOP)
-    taken = cluster.json("acquire", "demo:50", "--wait", "1m")
-    app.process.send_signal(signal.SIGCONT)
-    app.event("lost")
-    eventually(lambda: cluster.json("seats", "demo")["waiting"])
-    cluster.run("release", taken["lease"], "--token", taken["token"])
-    app("wait-usable")
-    app("release")
+    each(everyone + limited, "release")
 
 
 def test_garbage_collection_keeps_a_seat_and_exit_frees_it(cluster, everyone):
@@ -606,6 +592,18 @@ def test_seats_and_waits_survive_a_leader_kill(cluster, start, everyone):
     each(everyone, "release")
     assert [waiter.reply() for waiter in waiters] == [["cad-pro"]] * len(PROGRAMS)
     each(waiters, "release")
+
+
+@pytest.mark.failover
+def test_unix_a_wait_covers_an_outage(cluster, start):
+    apps = [start(language, timeout=500) for language in PROGRAMS]
+    with cluster.frozen("node-1", "node-2", "node-3"):
+        for app in apps:
+            app.send("acquire", "demo", wait=HOUR)
+        time.sleep(4)
+    assert [app.reply() for app in apps] == [["demo"]] * len(apps)
+    cluster.await_recovery()
+    each(apps, "release")
 
 
 @pytest.mark.failover

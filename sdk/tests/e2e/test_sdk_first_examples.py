@@ -186,7 +186,9 @@ def test_an_outage_pauses_work_until_a_colleague_returns_the_seat(
     for program in stopping:
         assert "saved" not in program.stdout.read()
 
-    eventually(lambda: len(cluster.json("seats")["waiting"]) == len(working))
+    # Two of the Python programs have further seats.
+    seats = len(working) + (2 + 12 if "python" in sdk.LANGUAGES else 0)
+    eventually(lambda: len(cluster.json("seats")["waiting"]) == seats)
     for name, program in working.items():
         assert not select.select([program.stdout], [], [], 0)[0], (name, program.stdout.readline())
     cluster.run("release", colleague["lease"], "--token", colleague["token"])

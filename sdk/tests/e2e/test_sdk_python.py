@@ -134,6 +134,7 @@ def test_closing_releases_seats_and_ends_waits(client):
         *("hold_the_gil", "notebook", "idle_threads blocking", "idle_threads asyncio"),
         *("logs_after_fork", "thread_outlives_worker fork", "thread_outlives_worker spawn"),
         *("worker_ends_although_a_thread_waits", "exit_without_handlers"),
+        *("orphan", "terminated pool", "terminated busy"),
     ],
 )
 def test_process_scenario(cluster, name):

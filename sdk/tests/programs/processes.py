@@ -7,6 +7,7 @@ import logging.handlers
 import multiprocessing
 import os
 import queue
+import signal
 import socket
 import sys
 import threading
@@ -47,13 +48,41 @@ def fork():
     asyncio.run(trine.aio.seat("demo"))
     with trine.seat("single", on_lost=print) as seat:
         if os.fork() == 0:
-            assert not seat.usable
-            assert not trine.held()
+            seat.wait_usable()
+            assert seat.usable and not trine.held()
             own = (trine.seat("demo"), asyncio.run(trine.aio.seat("demo")))
             assert trine.held() == own and all(seat.usable for seat in own)
             sys.exit()
         assert os.wait()[1] == 0
         assert seat.usable and is_taken("single")
+
+
+def orphan():
+    """A child's seat ends with its parent, although the lease lasts."""
+    report, reporter = os.pipe()
+    if os.fork() == 0:
+        seat = trine.seat("demo", ttl=8)
+        if os.fork() == 0:
+            os.write(reporter, f"{seat.wait_lost().reason} {seat.state.value}".encode())
+        os._exit(0)
+    assert os.read(report, 99) == b"LEASE_ENDED lost"
+
+
+def terminated(how):
+    """Neither `Pool.terminate` nor SIGTERM waits for a long call, and both free the seat."""
+    if how == "pool":
+        for _ in range(5):
+            with multiprocessing.Pool(2) as workers:
+                workers.map(worker, ["demo"] * 4)
+        return
+    report, reporter = os.pipe()
+    if (child := os.fork()) == 0:
+        worker("single")
+        os.write(reporter, b"1")
+        sum(range(10**15))
+    os.read(report, 1)
+    os.kill(child, signal.SIGTERM)
+    assert os.wait()[1] == signal.SIGTERM and not is_taken("single")
 
 
 def logs_after_fork():

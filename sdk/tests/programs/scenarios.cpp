@@ -196,7 +196,8 @@ static void unix_fork() {
   for (int i = 0; i < 20; i++) {
     if (fork() == 0) {
       alarm(60);
-      THROWS(TRINE_FORKED, seat.check());
+      seat.check();
+      seat.wait_usable();
       THROWS(TRINE_FORKED, client->acquire(Request("demo")));
       seat.release();
       client.reset();

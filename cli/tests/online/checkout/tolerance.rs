@@ -30,7 +30,8 @@ fn start(product: &str, tolerance: &str, flags: &str) -> (Running, watch::Sender
             });
         }
     });
-    let run = format!("--host {relay} run {product}:2 --ttl 5s {flags} -- sh -c");
+    let run =
+        format!("--host {relay} run {product}:2 --ttl 5s --on-loss terminate {flags} -- sh -c");
     let script = "trap 'echo saved; exit' TERM; trap 'echo alive' URG; echo started; sleep 600 & while :; do wait; done";
     let mut job = site.caller().start(&[&words(&run)[..], &[script]].concat());
     job.until_said("started");

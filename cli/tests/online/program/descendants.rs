@@ -111,12 +111,12 @@ fn a_launchers_descendants_keep_the_seat_on_request() {
 }
 
 #[test]
-fn a_script_that_handles_an_interrupt_leaves_nothing_running() {
+fn a_script_that_dies_by_an_interrupt_leaves_nothing_running() {
     let fixture = Fixture::new("run-trap");
-    let running = fixture.start(&[], "trap 'exit 5' INT; sh solver a & wait");
+    let running = fixture.start(&[], "sh solver a & wait");
     let solver = fixture.process("a");
     running.signal(Signal::SIGINT);
-    assert_eq!(running.finish().code, 5);
+    assert_eq!(running.finish().code, 130);
     assert!(solver.is_gone() && fixture.seat().is_none());
 }
 

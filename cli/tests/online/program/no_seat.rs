@@ -8,7 +8,7 @@ use super::support::{Fixture, Relay, Watched};
 #[test]
 fn a_job_that_is_cut_off_is_dead_before_the_seat_is_granted_again() {
     let (fixture, relay) = (Fixture::new("run-cut-off"), Relay::new());
-    let flags = ["--host", &relay.host, "--ttl", "5s", "--grace", "1m"];
+    let flags = ["--host", &relay.host, "--ttl", "5s", "--grace", "1m", "--on-loss=terminate"];
     let mut running = fixture.start(&flags, "exec sh stubborn a");
     running.until_said("--grace is limited to 1s 250ms");
     let program = fixture.process("a");

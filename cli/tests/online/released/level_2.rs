@@ -76,6 +76,7 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
         if level >= 6 {
             super::level_6::assert_license_rule_machine_and_charge_are_restored(&user);
         }
+        assert_pinned_units_need_a_proof(&user, level >= 6);
 
         // The borrow and the join code were made for seven days.
         let eight_days_later = files.backup().header.taken.plus_millis(8 * 86_400_000);
@@ -84,6 +85,21 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
             super::level_4::assert_join_code_expires_and_its_machine_stays(&user);
         }
         assert_borrow_is_returned(&user);
+    }
+}
+
+fn assert_pinned_units_need_a_proof(user: &Caller, can_prove: bool) {
+    let report = user.run(&["--json", "cluster", "doctor"]).stdout;
+    assert_eq!(String::from_utf8_lossy(&report).contains("UNITS_UNPROVED"), !can_prove);
+    let refusal = |flag: &[&str]| {
+        let consume = ["units", "consume", "solver", "1", "--vendor-root", "vendor/vendor.root"];
+        user.refused(3, &[&consume, flag].concat())
+    };
+    // These nodes have no shares, which is what a request hears once its level is enough.
+    assert_eq!(refusal(&["--allow-unproved"]).reason, "SHARES_MISSING");
+    assert_eq!(refusal(&[]).reason, if can_prove { "SHARES_MISSING" } else { "LEVEL_TOO_LOW" });
+    if !can_prove {
+        refusal(&[]).says(&["trine cluster upgrade"]);
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::{Action, AfterEnd, Phase, Plan};
 use crate::keeper::order::{self, PAUSE, RestorePriority};
 use crate::keeper::state::State;
-use crate::sources::source::Freeze;
+use crate::sources::source::{Freeze, Kind};
 use crate::types::clock::Moment;
 use crate::types::error::{AcquireError, Failure, Outcome, Reason};
 
@@ -38,6 +38,12 @@ impl Plan {
         let (reported, is_running) =
             (state.freeze.take(), state.restore_priority(now) == RestorePriority::Running);
         self.is_freeze_over = reported.map_or(self.is_freeze_over, |freeze| freeze == Freeze::Over);
+        if let Phase::Ended(_, after_end @ AfterEnd::Retry) = &mut self.phase
+            && reported == Some(Freeze::Active)
+            && state.kind == Kind::Server
+        {
+            *after_end = AfterEnd::FollowRestore;
+        }
         if let Phase::Ended(_, AfterEnd::FollowRestore) = self.phase {
             let is_frozen = state.why().is_some_and(|why| why.reason == Reason::Restored);
             match reported {

@@ -47,6 +47,10 @@ impl Seat {
         of_part + if state.details.borrowed { state.request.items[0].count } else { 0 }
     }
 
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Self> {
+        [self].into_iter().chain(self.part.iter().map(|part| &part.seat))
+    }
+
     /// Returns the part that becomes unusable first.
     pub(super) fn first_to_end(&self) -> &Self {
         let end = |seat: &Self| seat.state.borrow().usable_until();

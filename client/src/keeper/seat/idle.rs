@@ -65,7 +65,7 @@ impl Seat {
     /// becomes [at risk](super::Standing::AtRisk) with [`SeatIdle`](crate::Reason::SeatIdle). A
     /// call during this notice period keeps the seat. Otherwise the seat becomes
     /// [overdue](super::Standing::Overdue) and is released. The next call then queues for a new
-    /// lease, as with [`reacquire`](crate::Acquire::reacquire).
+    /// lease.
     pub fn report_activity(&self) {
         self.report_activity_at(self.sources.context.now());
     }

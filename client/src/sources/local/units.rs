@@ -53,6 +53,13 @@ impl Store {
             let message = Detail::NodeLocked.tag(message);
             return Err(Failure::new(Outcome::NotDone, Reason::LicenseGone, message));
         }
+        // An agent's caller cannot verify that a node-locked license is on its machine.
+        if request.pin.requires_proof && !request.pin.nonce.is_empty() && !paths.is_empty() {
+            let message = format!(
+                "the agent cannot prove the units of its node-locked license of {product}; give the program access to that license's directory, or have its vendor allow unproved charges"
+            );
+            return Err(Failure::new(Outcome::NotDone, Reason::LevelTooLow, message));
+        }
         for path in paths.iter().flatten() {
             // Changes are saved even after a refusal, because they include the clock's reading.
             let result = self.update(path, |state, keys| {

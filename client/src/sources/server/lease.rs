@@ -10,7 +10,7 @@ use wire::seats::SeatRequest;
 use wire::v2;
 use wire::v2::licensing_client::LicensingClient;
 
-use super::pending_releases;
+use super::pending_releases::{self, ReleaseNote};
 use crate::sources::source::{Held, Lease};
 use crate::transport::connection::origin;
 use crate::transport::rpc::RpcClient;
@@ -136,6 +136,10 @@ impl Lease for ServerLease {
         idle: Duration,
     ) -> Boxed<'static, Result<Vec<u8>, CallError>> {
         Box::pin(async move { prove(&self.rpc, self.ticket, nonce, hold, idle).await })
+    }
+
+    fn release_note(&self) -> Option<ReleaseNote> {
+        Some(ReleaseNote::new(&self.rpc, self.ticket))
     }
 
     fn has_moved(&self) -> bool {

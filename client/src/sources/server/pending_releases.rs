@@ -42,6 +42,50 @@ impl Stored for PendingRelease {
     const SUFFIX: &str = ".release";
 }
 
+/// What another process needs to release a lease. It is as secret as the lease's id.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleaseNote {
+    server: String,
+    lease: [u8; 16],
+    token: u64,
+    key: Option<[u8; 32]>,
+}
+
+impl ReleaseNote {
+    pub(super) fn new(rpc: &RpcClient, ticket: Ticket) -> Self {
+        let key = rpc.context.proofs.as_ref().map(|it| it.secret.key(&ticket.lease.to_wire()));
+        Self {
+            server: rpc.name.clone(),
+            lease: ticket.lease.0.to_be_bytes(),
+            token: ticket.token,
+            key,
+        }
+    }
+
+    /// Sends the release in the background, if this is its server.
+    pub(crate) fn send(&self, rpc: &Arc<RpcClient>) {
+        if rpc.name == self.server {
+            rpc.send_in_background(call(self.lease, self.token, self.key), LENGTH_MIN);
+        }
+    }
+}
+
+impl std::fmt::Debug for ReleaseNote {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReleaseNote").field("token", &self.token).finish_non_exhaustive()
+    }
+}
+
+fn call(lease: [u8; 16], token: u64, key: Option<[u8; 32]>) -> Call {
+    let lease = lease.to_vec();
+    match key.map(Vec::from) {
+        Some(release_key) => {
+            Call::Unlock(v2::ReleaseRequest { lease, token: Some(token), release_key })
+        }
+        None => Call::Release(v1::ReleaseRequest { lease, token }),
+    }
+}
+
 /// Returns how long to retry a release. That exceeds the lease's length, because cluster time stops
 /// while the servers do.
 pub(super) fn retry_period(length: Duration) -> Duration {
@@ -54,7 +98,7 @@ pub(super) fn save(rpc: &RpcClient, ticket: Ticket, length: Duration) -> Option<
     let saved = PendingRelease {
         lease: ticket.lease.0,
         token: ticket.token,
-        key: rpc.context.proofs.as_ref().map(|proofs| proofs.secret.key(&ticket.lease.to_wire())),
+        key: ReleaseNote::new(rpc, ticket).key,
         until_ms: rpc.context.clock.date_ms().saturating_add(millis(retry_period(length))),
     };
     let path = dir.join(format!("{}-{}{}", label(&rpc.name), ticket.token, PendingRelease::SUFFIX));
@@ -115,17 +159,10 @@ pub(crate) fn deliver(rpc: &Arc<RpcClient>) {
             remove(Some(path));
             continue;
         };
-        let lease = lease.to_be_bytes().to_vec();
-        let call = match key.map(Vec::from) {
-            Some(release_key) => {
-                Call::Unlock(v2::ReleaseRequest { lease, token: Some(token), release_key })
-            }
-            None => Call::Release(v1::ReleaseRequest { lease, token }),
-        };
         // The lease may belong to another credential for the same server.
         let answered = |refusal| remove((refusal != Some(Reason::NoSuchLease)).then_some(path));
         rpc.send_in_background_then(
-            call,
+            call(lease.to_be_bytes(), token, key),
             Duration::from_millis(until_ms - now_ms),
             Box::new(answered),
         );

@@ -4,7 +4,9 @@ use license::product::WallTime;
 
 use super::finding::Finding;
 use super::observations::Observations;
-use super::{backups, credentials, direct, outdated_rules, stale_groups, syncing, virtual_ip};
+use super::{
+    backups, credentials, direct, outdated_rules, stale_groups, syncing, units, virtual_ip,
+};
 use crate::connection::Connection;
 
 /// Their findings, unsorted.
@@ -28,6 +30,7 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
             super::tokens::findings(connection),
             syncing::findings(connection, seen),
         );
+        findings.extend(units::unproved(connection, seen).await);
         findings.extend(stale_groups::of(&policy));
         findings.extend(outdated_rules::of(&policy, seen));
         findings.extend([backups, clones, tokens, syncs].into_iter().flatten());

@@ -164,10 +164,12 @@ def test_borrowing(cluster, api):
 def test_units_are_consumed_once(cluster, api):
     cluster.license("render", "--seats", 1, "--units", 10)
     path, key = "products/render/consume", {"Idempotency-Key": "frame-1"}
+    assert api("POST", path, 422, {"units": 1})["field"] == "Idempotency-Key"
     for _ in range(2):
         assert api("POST", path, 200, {"units": 3}, key) == {"units_left": 7}
     api("POST", path, 422, {"units": 4}, key)
-    assert api("POST", path, 409, {"units": 8})["reason"] == "UNITS_EXHAUSTED"
+    other = {"Idempotency-Key": "frame-2"}
+    assert api("POST", path, 409, {"units": 8}, other)["reason"] == "UNITS_EXHAUSTED"
     assert product(api, "render")["units_left"] == 7
 
 

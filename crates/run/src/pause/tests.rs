@@ -8,7 +8,10 @@ const TRANSITIONS: &[(&str, &[&str])] = &[
     // An outage.
     ("", &["1 - => runs until 54", "20 renewal => runs until 74", "74 - => Outage"]),
     ("", &["54 - => Outage", "100 seat => runs until 154"]),
-    ("", &["7253 - => Outage", "7254 - => killed at 7264"]),
+    ("", &["300000 - => Outage"]),
+    ("pause-limit=7200", &["7253 - => Outage", "7254 - => killed at 7264"]),
+    ("", &["54 lapse => Outage", "259253 - => Outage", "259254 - => killed at 259264"]),
+    ("suspend", &["54 lapse => Suspend", "300000 - => Suspend"]),
     ("wait=10", &["7253 - => Outage"]),
     ("pause-limit=0", &["58 - => Outage", "59 - => killed at 69"]),
     ("", &["100 refusal => killed at 110"]),
@@ -18,7 +21,7 @@ const TRANSITIONS: &[(&str, &[&str])] = &[
     ("pause-limit=50", &["64 - => Outage", "9000 wake => Outage", "9040 - => killed at 9050"]),
     // The right to a seat ends.
     ("", &["20 revoked => killed at 30"]),
-    ("", &["20 expired => runs until 54", "49 - => killed at 58.2"]),
+    ("", &["20 denied => runs until 54", "49 - => killed at 58.2"]),
     ("tolerance=100", &["100 revoked => killed at 110"]),
     // The grace period fits into the lease.
     ("terminate", &["48.1 - => runs until 54", "48.2 - => killed at 58.2"]),
@@ -95,6 +98,7 @@ struct Job {
     renewed: Moment,
     tolerance: Duration,
     obstacle: Obstacle,
+    verdict: Verdict,
     counts_from: Moment,
 }
 
@@ -111,7 +115,7 @@ impl Job {
             on_loss,
             grace: value("grace=").unwrap_or(seconds("10")),
             ttl: seconds("60"),
-            pause_limit: value("pause-limit=").unwrap_or(seconds("7200")),
+            pause_limit: value("pause-limit="),
             wait: value("wait="),
         };
         let start = Moment(Duration::ZERO);
@@ -121,6 +125,7 @@ impl Job {
             renewed: start,
             tolerance: value("tolerance=").unwrap_or_default(),
             obstacle: Obstacle::Temporary,
+            verdict: Verdict::Pause,
             counts_from: start,
         }
     }
@@ -138,7 +143,8 @@ impl Job {
             "-" | "wake" => {}
             "renewal" => self.renewed = self.now,
             "revoked" => self.obstacle = Obstacle::Revoked,
-            "expired" => self.obstacle = Obstacle::Permanent,
+            "denied" => self.obstacle = Obstacle::Permanent,
+            "lapse" => self.verdict = Verdict::Lapse,
             "idle" => self.obstacle = Obstacle::Idle,
             "freeze" => self.counts_from = Moment::NEVER,
             "thaw" => self.counts_from = self.now,
@@ -161,7 +167,9 @@ impl Job {
         let tolerance = if is_tolerated { self.tolerance } else { Duration::ZERO };
         let usable_until = hold.until() + tolerance;
         let event = match self.machine.state() {
-            State::Paused(_) => Event::Waiting { counts_from: self.counts_from },
+            State::Paused(_) => {
+                Event::Waiting { verdict: self.verdict, counts_from: self.counts_from }
+            }
             State::Running(_) | State::Ending => Event::Seat(View {
                 hold,
                 first_hold: hold,

@@ -33,6 +33,11 @@ impl Notice {
         }
     }
 
+    pub fn license_ends(self) {
+        let body = "Save your work, or have the license renewed.";
+        notify(&format!("The license of {} is about to end", self.program), body);
+    }
+
     pub fn close(self, continues: bool) {
         if self.is_shown && continues {
             notify(&format!("{} continues", self.program), "It has a license seat again.");

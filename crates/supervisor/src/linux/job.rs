@@ -15,10 +15,12 @@ use trine_client::Seat;
 use trine_client::clock::{BootClock, Clock, Moment};
 
 use super::observer::Observer;
+use super::orphan::Courier;
 use super::protocol::{self, Environment, Launch, Order, Receiver, SUPERVISE, Setup};
 use super::signals::{Delivery, Signals};
 use super::spawn::Child;
 use super::supervisor::run_role;
+use super::systemd::Unit;
 use super::tree;
 pub use crate::program::{Program, cannot_start};
 use crate::program::{Report, environment, first_deadline};
@@ -68,7 +70,7 @@ impl Standby {
         mut self,
         program: &Program,
         seats: &[Seat],
-        signals: &Signals,
+        (signals, unit): (&Signals, &Unit),
     ) -> Result<(Job, Control), Failure> {
         prctl::set_child_subreaper(true).map_err(|errno| no_supervisor(errno.into()))?;
         let supervisor = self.pid;
@@ -81,7 +83,8 @@ impl Standby {
             program: [&[program.executable.to_owned()], program.argv].concat(),
             run_until: run_until.0,
             environment: Environment {
-                variables: environment(seats).collect(),
+                variables: environment(seats).chain(unit.variable()).collect(),
+                wrapper: std::process::id(),
                 unblock: signals.newly_blocked.clone(),
             },
         };
@@ -109,9 +112,9 @@ impl Job {
     pub fn start(
         program: &Program,
         seats: &[Seat],
-        signals: &Signals,
+        inherited: (&Signals, &Unit),
     ) -> Result<(Self, Control), Failure> {
-        Standby::spawn(false).map_err(no_supervisor)?.start(program, seats, signals)
+        Standby::spawn(false).map_err(no_supervisor)?.start(program, seats, inherited)
     }
 
     /// The supervisor's next report. Cancel safe.
@@ -124,6 +127,7 @@ impl Job {
     /// Kills what is left of the job, unless it was detached, and waits until it is gone.
     pub async fn finish(mut self, control: Control) {
         let Control { orders, observer: Observer { unrelated, .. }, .. } = control;
+        protocol::send(&orders, &Order::Courier(None));
         drop(orders);
         while !self.done && self.report().await.is_ok() {}
         // It may have been reaped already.
@@ -164,14 +168,19 @@ impl Control {
     }
 
     /// Forwards a signal, unless the program got it from the same sender.
-    pub fn forward(&self, Delivery { signal, sender, from_terminal }: Delivery) {
+    pub fn forward(&self, Delivery { signal, sender, from_terminal, .. }: Delivery) {
         let order = Order::Forward { signal: signal as i32, sender, from_terminal };
         protocol::send(&self.orders, &order);
     }
 
     /// Terminates the processes that the program has left.
-    pub fn clean_up(&self, grace: Duration) {
-        protocol::send(&self.orders, &Order::CleanUp { grace });
+    pub fn clean_up(&self, limit: Option<Duration>) {
+        protocol::send(&self.orders, &Order::CleanUp { limit });
+    }
+
+    /// Has the supervisor release the seats if this process is killed.
+    pub fn set_courier(&self, courier: Courier) {
+        protocol::send(&self.orders, &Order::Courier(Some(courier)));
     }
 
     pub fn terminate(&self, kill_at: Moment) {

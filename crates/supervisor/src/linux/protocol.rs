@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe;
 
+use super::orphan::Courier;
+
 /// The first argument of the supervisor.
 pub(super) const SUPERVISE: &str = "__supervise";
 /// The first argument of the process that becomes the program.
@@ -42,6 +44,8 @@ pub(super) struct Environment {
     pub(super) variables: Vec<(String, String)>,
     /// The signals to unblock for the program.
     pub(super) unblock: Vec<i32>,
+    /// The wrapper's process id.
+    pub(super) wrapper: u32,
 }
 
 /// From the wrapper. Closing the pipe kills the job.
@@ -54,8 +58,11 @@ pub(super) enum Order {
     RunUntil(Duration),
     /// Forward a signal, unless the program got it from the same sender.
     Forward { signal: i32, sender: u32, from_terminal: bool },
-    /// Terminate what the program has left, without repeating a SIGTERM.
-    CleanUp { grace: Duration },
+    /// Terminate what the program has left, without repeating a SIGTERM. `limit` replaces the usual
+    /// time to save.
+    CleanUp { limit: Option<Duration> },
+    /// How to release the seats if the wrapper dies.
+    Courier(Option<Courier>),
     /// Send SIGTERM now and SIGKILL at `kill_at`.
     Terminate { kill_at: Duration },
     /// Exit and leave the remaining processes running.

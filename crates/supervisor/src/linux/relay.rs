@@ -29,7 +29,7 @@ const COPIES_MAX: usize = 1_024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Task {
     Forward { signal: Signal, sender: u32 },
-    CleanUp { grace: Duration },
+    CleanUp { limit: Option<Duration> },
 }
 
 impl Task {

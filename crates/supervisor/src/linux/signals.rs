@@ -8,11 +8,11 @@ use std::fmt::Display;
 use std::io;
 
 use common::failure::Failure;
-use nix::libc::SI_KERNEL;
+use nix::libc::{SI_KERNEL, SI_USER};
 pub use nix::sys::signal::Signal;
 use nix::sys::signal::Signal::{
-    SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGPWR, SIGQUIT, SIGTERM, SIGURG, SIGUSR1, SIGUSR2, SIGWINCH,
-    SIGXCPU,
+    SIGABRT, SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGPWR, SIGQUIT, SIGTERM, SIGURG, SIGUSR1, SIGUSR2,
+    SIGWINCH, SIGXCPU,
 };
 use nix::sys::signal::{SigSet, SigmaskHow, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -22,18 +22,19 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::signal::unix::SignalKind;
 
-use super::tree;
+use super::{systemd, tree};
 
 /// Forwarded signals that ask a job to end.
 pub(super) const TERMINATING: [Signal; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 /// Forwarded signals whose meaning is up to the program.
-const NOTIFYING: [Signal; 7] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGPWR, SIGURG, SIGWINCH];
+const NOTIFYING: [Signal; 8] =
+    [SIGABRT, SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGPWR, SIGURG, SIGWINCH];
 
 /// The forwarded signals and SIGCHLD.
 pub struct Signals {
     fd: AsyncFd<SignalFd>,
     /// The signals that were ignored at start.
-    ignored: u64,
+    pub(super) ignored: u64,
     /// The signals that were not already blocked at start.
     pub(super) newly_blocked: Vec<i32>,
 }
@@ -46,6 +47,8 @@ pub struct Delivery {
     pub(super) sender: u32,
     /// Whether the terminal sent it to the whole process group.
     pub(super) from_terminal: bool,
+    /// Whether a container's runtime sent it, which uses the stop signal that the image names.
+    from_runtime: bool,
 }
 
 impl Signals {
@@ -91,22 +94,27 @@ impl Signals {
         ![SIGURG, SIGWINCH].contains(&signal) && self.ignored & bit(signal) == 0
     }
 
+    /// Whether a signal ends the wait for a seat.
+    fn cancels(&self, received: Delivery) -> bool {
+        self.terminates(received.signal) || received.from_runtime
+    }
+
     /// Waits for a terminating signal and discards all others.
     pub async fn termination(&self) -> Result<i32, Failure> {
         loop {
-            let signal = self.next().await?.signal;
+            let received = self.next().await?;
             tree::reap();
-            if self.terminates(signal) {
-                return Ok(signal as i32);
+            if self.cancels(received) {
+                return Ok(received.signal as i32);
             }
         }
     }
 
     /// Discards the signals received so far. Fails if one of them is terminating.
     pub fn discard_pending(&self) -> Result<(), Failure> {
-        while let Some(Delivery { signal, .. }) = self.try_next() {
+        while let Some(received @ Delivery { signal, .. }) = self.try_next() {
             tree::reap();
-            if self.terminates(signal) {
+            if self.cancels(received) {
                 let message = "interrupted before the program started";
                 return Err(Failure::signalled(signal as i32, message));
             }
@@ -138,9 +146,8 @@ pub fn raise_interrupt() {
 /// code. A shell leaves a loop or script only after SIGINT, and systemd counts these as a clean stop.
 /// Returns otherwise, and also if the signal is ignored or this is PID 1.
 pub fn pass_on(signal: i32) {
-    let is_service = std::env::var("SYSTEMD_EXEC_PID") == Ok(getpid().to_string());
     if let Ok(signal) = Signal::try_from(signal)
-        && (signal == SIGINT || (is_service && [SIGHUP, SIGTERM].contains(&signal)))
+        && (signal == SIGINT || ([SIGHUP, SIGTERM].contains(&signal) && systemd::is_main_process()))
     {
         let _ = SigSet::from(signal).thread_unblock().and_then(|()| raise(signal));
     }
@@ -156,7 +163,11 @@ fn read(fd: &SignalFd) -> io::Result<Delivery> {
         _ => false,
     };
     let from_terminal = reaches_group && info.ssi_code == SI_KERNEL;
-    Ok(Delivery { signal, sender: info.ssi_pid, from_terminal })
+    // Docker passes on these two from its own process, and a terminal's size changes often.
+    let is_noise = signal == SIGURG
+        || (signal == SIGWINCH && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none());
+    let from_runtime = info.ssi_code == SI_USER && info.ssi_pid == 0 && !is_noise;
+    Ok(Delivery { signal, sender: info.ssi_pid, from_terminal, from_runtime })
 }
 
 fn failed(error: impl Display) -> Failure {

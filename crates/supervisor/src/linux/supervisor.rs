@@ -3,7 +3,6 @@
 //! It runs in a process group of its own and does no network or terminal IO, so it meets its
 //! deadlines while the wrapper is stopped, blocked or dead.
 
-use std::collections::BTreeSet;
 use std::error::Error;
 use std::ffi::OsString;
 use std::fs::File;
@@ -22,23 +21,26 @@ use procfs::process::Process;
 use rustix::process::{WaitOptions, wait};
 use trine_client::clock::{BootClock, Clock, Moment};
 
+use super::leftovers::Leftovers;
+use super::orphan::{self, Courier};
 use super::protocol::{
     self, EXEC, Environment, Launch, Order, PROCESS_NAME, Receiver, SUPERVISE, Setup,
 };
 use super::relay::{Reach, Recipient, Relay, Task};
 use super::session::{self, Session};
-use super::signals::{Signals, TERMINATING};
+use super::signals::{Signals, TERMINATING, bit};
 use super::spawn::{Child, rename};
-use super::tree::{self, Stopped};
+use super::systemd;
+use super::tree::{self, Echoes, Stopped};
 use super::witness::Witness;
 use crate::Report;
 
 /// Timers do not count while the machine sleeps, so the clock is read at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// How often SIGKILL is repeated, for processes that were forked during a scan.
-const KILL_INTERVAL: Duration = Duration::from_millis(50);
-/// A process that runs this long after SIGTERM has survived it, and may get another.
-const SAVING_MAX: Duration = Duration::from_mins(10);
+/// How often SIGKILL is repeated, for processes that were forked during a scan, and SIGCONT.
+const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
+/// How long after a pause a process that stops itself is taken to react to that pause.
+const ECHO_MAX: Duration = Duration::from_secs(10);
 
 /// Runs the internal role that the first argument names. `None` for any other command line.
 pub fn internal_main() -> Option<ExitCode> {
@@ -76,20 +78,24 @@ fn supervise(setup: &Setup) -> Result<(), Box<dyn Error>> {
             setup: Setup { orders: their_start.as_raw_fd(), reports: setup.reports },
             arguments: &launch.program,
             // On a terminal the program shares the wrapper's process group, for job control.
-            // Elsewhere it gets its own, so that a signal to `trine` reaches its children too.
+            // Elsewhere it gets its own, so that its own signal to its group spares the wrapper.
             has_own_group: !has_terminal,
         };
         let program = child.fork(&[start.as_raw_fd()], run_role)?;
         drop(their_start);
         let supervisor = Supervisor {
             program: Some(program),
+            died_by: None,
+            ignored: signals.ignored,
             start,
             environment: Some(launch.environment),
             session: Session::leave_group(has_terminal)?,
             relay: Relay::default(),
-            terminated: BTreeSet::new(),
-            terminated_at: Moment::NEVER,
+            leftovers: Leftovers::new(),
             is_stopped_by_manager: false,
+            echoes: Default::default(),
+            continued_at: Moment::NEVER,
+            courier: None,
             reports,
             run_until: Moment(launch.run_until),
             kill_at: Moment::NEVER,
@@ -114,11 +120,13 @@ fn exec(setup: &Setup, program: &[OsString]) -> Result<(), Box<dyn Error>> {
     // Waits for `Order::Start`.
     let mut line = String::new();
     BufReader::new(File::open(path_of(setup.orders))?).read_line(&mut line)?;
-    let Environment { variables, unblock } = serde_json::from_str(&line)?;
+    let Environment { variables, unblock, wrapper } = serde_json::from_str(&line)?;
     close(setup.orders)?;
     let unblock = unblock.iter().map(|signal| Signal::try_from(*signal));
     unblock.collect::<Result<SigSet, _>>()?.thread_unblock()?;
-    let error = Command::new(executable).arg0(name).args(arguments).envs(variables).exec();
+    let mut command = Command::new(executable);
+    systemd::take_over(wrapper, &mut command);
+    let error = command.arg0(name).args(arguments).envs(variables).exec();
     protocol::send(&reports, &Report::CannotStart { errno: error.raw_os_error().ok_or(error)? });
     Ok(())
 }
@@ -131,17 +139,21 @@ fn path_of(fd: RawFd) -> String {
 struct Supervisor {
     /// `None` once it has been reaped.
     program: Option<Pid>,
+    /// The signal that has ended it.
+    died_by: Option<i32>,
+    /// The signals that were ignored at the start, as under `nohup`.
+    ignored: u64,
     start: PipeWriter,
     /// `None` once the program may start.
     environment: Option<Environment>,
     session: Session,
     relay: Relay,
-    /// The processes that have had SIGTERM. A second one would interrupt their saving.
-    terminated: BTreeSet<Pid>,
-    /// When they got it, or were last paused.
-    terminated_at: Moment,
+    leftovers: Leftovers,
     /// A service manager has sent SIGTERM to every process. It has its own timer for SIGKILL.
     is_stopped_by_manager: bool,
+    echoes: Echoes,
+    continued_at: Moment,
+    courier: Option<Courier>,
     reports: File,
     run_until: Moment,
     kill_at: Moment,
@@ -157,7 +169,7 @@ impl Supervisor {
         signals: &Signals,
         mut witness: Witness,
     ) -> Result<(), Box<dyn Error>> {
-        let mut wrapper_lives = true;
+        let (mut wrapper_lives, mut announcement) = (true, None);
         while self.reap() {
             self.session.check(self.program);
             let next_check = self.enforce().min(self.relay.next_due());
@@ -170,10 +182,14 @@ impl Supervisor {
                 }
                 (signal, sender) = witness.next() => self.note(Recipient::Witness, signal, sender),
                 order = orders.next(), if wrapper_lives => match order {
-                    Some(Order::Detach) => break,
+                    Some(Order::Detach) => {
+                        self.courier = None;
+                        break;
+                    }
                     Some(order) => self.obey(order)?,
                     None => {
                         wrapper_lives = false;
+                        announcement = self.courier.as_ref().and_then(|_| orphan::announce());
                         self.kill_at = BootClock.now();
                     }
                 },
@@ -183,6 +199,18 @@ impl Supervisor {
             }
         }
         protocol::send(&self.reports, &Report::Done);
+        // The wrapper may have been killed together with its job. Otherwise it calls off the courier.
+        while self.courier.is_some()
+            && let Some(order) = orders.next().await
+        {
+            if let Order::Courier(courier) = order {
+                self.courier = courier;
+            }
+        }
+        if let Some(courier) = self.courier {
+            let _announcement = announcement.or_else(orphan::announce);
+            courier.run().await;
+        }
         Ok(())
     }
 
@@ -223,7 +251,8 @@ impl Supervisor {
                     self.relay.push(Task::Forward { signal, sender }, BootClock.now());
                 }
             }
-            Order::CleanUp { grace } => self.relay.push(Task::CleanUp { grace }, BootClock.now()),
+            Order::CleanUp { limit } => self.relay.push(Task::CleanUp { limit }, BootClock.now()),
+            Order::Courier(courier) => self.courier = courier,
             Order::Terminate { kill_at } => {
                 // Those that have just got SIGTERM must be known first.
                 while let Some((task, reach)) = self.relay.take() {
@@ -238,20 +267,25 @@ impl Supervisor {
 
     fn carry_out(&mut self, task: Task, reach: Reach) {
         let signal = task.signal();
-        if signal == Signal::SIGTERM {
-            self.terminated_at = BootClock.now();
-            self.is_stopped_by_manager |= reach == Reach::Job;
+        let now = BootClock.now();
+        if self.terminates(signal) && !self.leftovers.has_begun() {
             match reach {
                 Reach::Wrapper => {}
-                Reach::Group => self.terminated.extend(tree::members(self.session.wrapper_group)),
-                Reach::Job => self.terminated.extend(tree::descendants()),
+                Reach::Group => {
+                    self.leftovers.have_got(signal, tree::members(self.session.wrapper_group))
+                }
+                Reach::Job => self.leftovers.have_got(signal, tree::descendants()),
+            }
+            if signal == Signal::SIGTERM {
+                self.leftovers.since = now;
+                self.is_stopped_by_manager |= reach == Reach::Job;
             }
         }
         match task {
             Task::Forward { .. } => self.forward(signal, reach),
             // A later order is obeyed, because not every such sender has a timer.
             Task::CleanUp { .. } if std::mem::take(&mut self.is_stopped_by_manager) => {}
-            Task::CleanUp { grace } => self.terminate(BootClock.now() + grace),
+            Task::CleanUp { limit } => self.leftovers.begin(limit, self.died_by, now),
         }
         if self.suspended && TERMINATING.contains(&signal) {
             tree::continue_dying(signal);
@@ -261,13 +295,18 @@ impl Supervisor {
     /// Kills, stops or continues the job as the deadlines require. Returns when to check again.
     fn enforce(&mut self) -> Moment {
         let now = BootClock.now();
+        if self.suspended {
+            self.leftovers.since = now;
+        } else if self.kill_at > now && self.leftovers.is_over(now, self.run_until) {
+            (self.kill_at, self.in_grace) = (now, true);
+        }
         if now >= self.kill_at {
             tree::signal(self.program, Signal::SIGKILL);
             tree::signal(tree::descendants(), Signal::SIGKILL);
             if std::mem::take(&mut self.in_grace) {
                 protocol::send(&self.reports, &Report::GraceOver);
             }
-            return now + KILL_INTERVAL;
+            return now + REPEAT_INTERVAL;
         }
         let next_check = self.kill_at.min(now + SLEEP_MAX);
         if now >= self.run_until {
@@ -277,57 +316,67 @@ impl Supervisor {
                 self.stopped = Stopped::scan();
             }
             self.suspended = true;
-            self.terminated_at = now;
             return next_check;
         }
-        if now > self.terminated_at + SAVING_MAX {
-            self.terminated.clear();
-            self.is_stopped_by_manager = false;
-        }
+        self.is_stopped_by_manager &= !self.leftovers.terminated.is_empty();
         self.stopped = None;
         if std::mem::take(&mut self.suspended) {
-            tree::continue_all();
+            (self.echoes, self.continued_at) = (tree::continue_all(), now);
         }
-        next_check.min(self.run_until)
+        if self.echoes.is_empty() || now > self.continued_at + ECHO_MAX {
+            return next_check.min(self.run_until);
+        }
+        self.echoes.continue_stopped();
+        next_check.min(self.run_until).min(now + REPEAT_INTERVAL)
     }
 
     fn terminate(&mut self, kill_at: Moment) {
         if self.kill_at == Moment::NEVER && BootClock.now() < kill_at {
             // A stopped job cannot fork a process that misses the signal. `enforce` continues it.
             tree::stop_all();
-            tree::signal(tree::descendants_sparing(&self.terminated), Signal::SIGTERM);
+            self.leftovers.terminate_all();
             (self.suspended, self.in_grace) = (true, true);
         }
         self.kill_at = self.kill_at.min(kill_at);
     }
 
+    fn terminates(&self, signal: Signal) -> bool {
+        TERMINATING.contains(&signal) && self.ignored & bit(signal) == 0
+    }
+
+    /// Gives a signal to those whom it would have reached without the wrapper.
     fn forward(&mut self, signal: Signal, reach: Reach) {
-        let (wrapper_group, is_termination) =
-            (self.session.wrapper_group, signal == Signal::SIGTERM);
         let is_in = |pid: Pid, group: Pid| getpgid(Some(pid)) == Ok(group);
-        let targets = match self.program {
-            _ if reach == Reach::Job => return,
-            Some(pid) if is_in(pid, pid) => {
-                if is_termination {
-                    self.terminated.extend(tree::members(pid));
+        let terminates = self.terminates(signal);
+        let targets = match (self.program, reach) {
+            (_, Reach::Job) => return,
+            (Some(pid), Reach::Wrapper) => {
+                if terminates && tree::handles(pid, signal) {
+                    self.leftovers.may_get(signal);
+                }
+                vec![pid]
+            }
+            (Some(pid), Reach::Group) if is_in(pid, pid) => {
+                if terminates {
+                    self.leftovers.have_got(signal, tree::members(pid));
                 }
                 // The group may have just ended.
                 let _ = killpg(pid, signal);
                 return;
             }
-            Some(_) if reach == Reach::Group => return,
-            // A shell does not pass these on to the command that it waits for.
-            Some(pid) if TERMINATING.contains(&signal) && is_in(pid, wrapper_group) => {
-                tree::members(wrapper_group)
-            }
-            Some(pid) => vec![pid],
-            None => {
-                let is_missed = |pid: &Pid| reach == Reach::Wrapper || !is_in(*pid, wrapper_group);
+            (Some(_), Reach::Group) => return,
+            (None, _) if signal == Signal::SIGTERM && self.leftovers.has_begun() => return,
+            (None, _) => {
+                if terminates {
+                    self.leftovers.hasten(BootClock.now());
+                }
+                let group = self.session.wrapper_group;
+                let is_missed = |pid: &Pid| reach == Reach::Wrapper || !is_in(*pid, group);
                 tree::descendants().into_iter().filter(is_missed).collect()
             }
         };
-        if is_termination {
-            self.terminated.extend(&targets);
+        if signal == Signal::SIGTERM {
+            self.leftovers.terminated.extend(&targets);
         }
         tree::signal(targets, signal);
     }
@@ -350,7 +399,7 @@ impl Supervisor {
                 self.session.continue_wrapper();
             }
             if status.exited() || status.signaled() {
-                self.program = None;
+                (self.program, self.died_by) = (None, status.terminating_signal());
                 let (wait_status, has_descendants) = (status.as_raw(), tree::reap());
                 protocol::send(&self.reports, &Report::Exited { wait_status, has_descendants });
             }

@@ -22,6 +22,13 @@ pub(super) fn descendants() -> Vec<Pid> {
     descendants_except(&[])
 }
 
+/// The children, which include the orphans that this process has adopted.
+pub(super) fn children() -> Vec<Pid> {
+    let all = stats(&[]);
+    let myself = all.first().map(|(_, first)| first.ppid);
+    all.into_iter().filter(|(_, it)| Some(it.ppid) == myself).map(|(pid, _)| pid).collect()
+}
+
 /// The descendants in a process group.
 pub(super) fn members(group: Pid) -> Vec<Pid> {
     descendants().into_iter().filter(|pid| getpgid(Some(*pid)) == Ok(group)).collect()
@@ -111,6 +118,18 @@ pub(super) fn is_running(id: u32) -> bool {
     states.any(|it| matches!(it.state, 'R' | 'D'))
 }
 
+/// Whether a process catches a signal, or blocks it to receive it in another way.
+pub(super) fn handles(pid: Pid, signal: Signal) -> bool {
+    let status = Process::new(pid.as_raw()).and_then(|it| it.status());
+    status.is_ok_and(|it| (it.sigcgt | it.sigblk) & bit(signal) != 0)
+}
+
+pub(super) fn ignores(pid: Pid, signal: Signal) -> bool {
+    Process::new(pid.as_raw())
+        .and_then(|it| it.status())
+        .is_ok_and(|it| it.sigign & bit(signal) != 0)
+}
+
 /// Continues the processes that `signal` will kill. They run none of their own code.
 pub(super) fn continue_dying(signal: Signal) {
     let is_dying = |(_, process): &(Pid, Stat)| {
@@ -133,9 +152,33 @@ pub(super) fn descendants_sparing(spared: &BTreeSet<Pid>) -> Vec<Pid> {
     others
 }
 
+/// The processes that will read of a child's stop only after the job has continued. `script` and
+/// `su --pty` then stop themselves, and wait for a shell to continue them.
+#[derive(Default)]
+pub(super) struct Echoes(Vec<(Pid, i32)>);
+
+impl Echoes {
+    pub(super) fn continue_stopped(&self) {
+        let has_stopped =
+            |id| Process::new(id).and_then(|it| it.stat()).is_ok_and(|it| it.state == 'T');
+        signal(self.0.iter().filter(|it| has_stopped(it.1)).map(|it| it.0), Signal::SIGCONT);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 /// Continues children first, so that a shell in the job never sees them stopped.
-pub(super) fn continue_all() {
-    signal(descendants().into_iter().rev(), Signal::SIGCONT);
+pub(super) fn continue_all() -> Echoes {
+    let all: Vec<_> = stats(&[]).into_iter().map(|(pid, it)| (pid, it.pid)).collect();
+    let will_read = |(_, id): &(Pid, i32)| {
+        let status = Process::new(*id).and_then(|it| it.status());
+        status.is_ok_and(|it| it.sigblk & it.shdpnd & bit(Signal::SIGCHLD) != 0)
+    };
+    let echoes = Echoes(all.iter().copied().filter(will_read).collect());
+    signal(all.into_iter().rev().map(|it| it.0), Signal::SIGCONT);
+    echoes
 }
 
 /// Reaps all children that have ended. Returns whether any child is left.

@@ -9,7 +9,7 @@
 
 use std::future::pending;
 use std::io::{self, PipeWriter, Write};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::ptr::null;
 
 use nix::libc::{self, SI_KERNEL, SIGCHLD, c_int, c_ulong};
@@ -18,7 +18,7 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::wait::{WaitPidFlag, waitpid};
-use nix::unistd::{Pid, dup2_stdin, getpid, getppid, read};
+use nix::unistd::{Pid, close, dup2_stdin, dup2_stdout, getpid, getppid, pipe as new_pipe, read};
 use procfs::process::{Process, Stat, Status};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
@@ -118,8 +118,18 @@ pub(super) fn is_witness(stat: &Stat) -> bool {
 fn spawn() -> io::Result<(Pid, pipe::Receiver)> {
     let (messages, their_messages) = io::pipe()?;
     let messages = pipe::Receiver::from_owned_fd(messages.into())?;
+    let inherited = Process::myself().and_then(|it| it.fd()).map_err(io::Error::other)?;
+    let inherited: Vec<_> = inherited.flatten().map(|it| it.fd).collect();
     // Without an exit signal, the supervisor's waits for its job do not see this child.
-    Ok((fork(0, || report_signals(&their_messages))?, messages))
+    let witness = fork(0, || {
+        // Some versions of `cat` lock or move the offset of their output while they wait.
+        inherited
+            .iter()
+            .filter(|fd| **fd != their_messages.as_raw_fd())
+            .for_each(|fd| _ = close(*fd));
+        report_signals(&their_messages)
+    })?;
+    Ok((witness, messages))
 }
 
 /// Runs `main` in a child that dies with this process. It must neither lock nor allocate.
@@ -160,11 +170,13 @@ fn report_signals(mut messages: &PipeWriter) -> io::Result<()> {
     Ok(())
 }
 
-/// It reads a pipe that nobody writes to.
+/// It copies from a pipe that nobody writes to.
 #[expect(unsafe_code, reason = "the safe functions allocate")]
 fn become_cat() -> io::Result<()> {
-    let (input, _writer) = nix::unistd::pipe()?;
+    // The first pipe takes the numbers of the standard streams, which are free.
+    let (_first, (input, _writer), (_reader, output)) = (new_pipe()?, new_pipe()?, new_pipe()?);
     dup2_stdin(&input)?;
+    dup2_stdout(&output)?;
     let (arguments, environment) = ([c"cat".as_ptr(), null()], [null()]);
     // SAFETY: the strings are static, and both arrays end with a null pointer.
     unsafe { libc::execve(c"/bin/cat".as_ptr(), arguments.as_ptr(), environment.as_ptr()) };

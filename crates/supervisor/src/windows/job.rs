@@ -19,7 +19,9 @@ use trine_os::job::{self, Suspended};
 use trine_os::notice::Notice;
 
 use super::input::{Input, terminal_read_at};
+use super::orphan::Courier;
 use super::signals::{Delivery, Signal, Signals};
+use super::systemd::Unit;
 pub use crate::program::{Program, cannot_start};
 use crate::program::{Report, environment, first_deadline};
 
@@ -88,9 +90,9 @@ impl Standby {
         self,
         program: &Program,
         seats: &[Seat],
-        signals: &Signals,
+        inherited: (&Signals, &Unit),
     ) -> Result<(Job, Control), Failure> {
-        Job::start(program, seats, signals)
+        Job::start(program, seats, inherited)
     }
 }
 
@@ -98,7 +100,7 @@ impl Job {
     pub fn start(
         program: &Program,
         seats: &[Seat],
-        _: &Signals,
+        _: (&Signals, &Unit),
     ) -> Result<(Self, Control), Failure> {
         Self::spawn(program, seats)
             .map_err(|error| Failure::failed(format!("cannot start the job: {error}")))
@@ -227,8 +229,10 @@ impl Control {
         }
     }
 
-    pub fn clean_up(&self, grace: Duration) {
-        self.terminate(BootClock.now() + grace);
+    pub fn set_courier(&self, _courier: Courier) {}
+
+    pub fn clean_up(&self, limit: Option<Duration>) {
+        self.terminate(BootClock.now() + limit.unwrap_or(Duration::from_mins(10)));
     }
 
     pub fn terminate(&self, kill_at: Moment) {

@@ -6,6 +6,7 @@
 //! - P3: a request for units is charged once.
 //! - P5: no license of another vendor is listed, used or charged.
 //! - P6: `trine why` says whether a start would succeed, and with which code it would fail.
+//! - P7: a seat is lost only to a revocation.
 //! - C1: if a new start of the same request succeeds, the program runs.
 //! - C2: a program gets the same result through the agent as directly.
 //!
@@ -17,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use license::addendum::Addendum;
+use license::model::Model;
 use license::product::ProductName;
+use license::terms::Terms;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
@@ -28,7 +31,7 @@ use trine_client::{AcquireError, Client, Options, Seat};
 use trine_os::marker::Marker;
 
 use self::checks::Exemption;
-use super::site::{OTHER, OURS, PRODUCT, Place, Site, TTL};
+use super::site::{OTHER, OURS, PRODUCT, Place, Sale, Site, TTL};
 
 const SERVERS: usize = 2;
 const STEPS: usize = 36;
@@ -62,6 +65,8 @@ enum Step {
         is_pool: bool,
     },
     Revoke(usize),
+    /// A license stops for longer than any lease, and then serves again.
+    Suspend(usize),
     AddSeat(usize),
     GoOnline(usize),
     Emergency(usize),
@@ -130,8 +135,6 @@ struct Run {
     charged: BTreeSet<u128>,
     in_doubt: BTreeSet<u128>,
     exempted: BTreeMap<Exemption, u32>,
-    /// The number of times that lost seats were checked before their step had settled.
-    early_losses: u32,
 }
 
 #[test]
@@ -160,27 +163,6 @@ fn whoever_has_paid_can_work_and_is_charged_once() {
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }
 
-/// After an outage, the program from the trial may be the first to ask, and gets the bought seat.
-/// The other program then finds none with its features. The first is idle, and soon frees the seat.
-#[test]
-fn a_seat_may_be_lost_to_a_program_that_is_then_found_idle() {
-    let setting = Setting { is_pinned: false, is_signed_in: false, last_vendor: OURS };
-    let sell = |map, is_trial| Step::Sell {
-        vendor: OURS,
-        place: Place::Server(0),
-        seats: 1,
-        map,
-        is_trial,
-        is_pool: false,
-    };
-    let need = Need { count: 1, features: 0, via_agent: false };
-    let start = Step::Start { need, waits: false, reacquires: false };
-    let (outage, leave) = (Step::Toggle(0), Step::Idle(0));
-    let script = [sell(1, true), start, sell(3, false), start, outage, leave, outage];
-    // Which program asks first is random.
-    assert!((0..30).any(|_| run_script(setting, &script).unwrap() > 0));
-}
-
 fn choose(seed: u64) -> (Setting, Vec<Step>) {
     let rng = &mut StdRng::seed_from_u64(seed);
     // Only a pinned program can tell vendors apart.
@@ -198,6 +180,9 @@ fn choose(seed: u64) -> (Setting, Vec<Step>) {
     let outages = (0..script.len()).rev().filter(|at| matches!(script[*at], Step::Toggle(_)));
     for at in Vec::from_iter(outages) {
         script.insert(at + 1, Step::AcceptOtherFeatures(rng.random_range(0..60)));
+    }
+    for _ in 0..2 {
+        script.insert(rng.random_range(8..script.len()), Step::Suspend(rng.random_range(0..60)));
     }
     (setting, script)
 }
@@ -239,9 +224,8 @@ fn choose_step(rng: &mut StdRng, setting: Setting, index: usize) -> Step {
     }
 }
 
-/// Runs a script, and returns [`Run::early_losses`]. The error has the number of steps run, and the
-/// violated property.
-fn run_script(setting: Setting, script: &[Step]) -> Result<u32, (usize, String)> {
+/// The error has the number of steps run, and the violated property.
+fn run_script(setting: Setting, script: &[Step]) -> Result<(), (usize, String)> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().start_paused(true).build().unwrap().block_on(async {
         let mut run = Run::new(setting).await;
@@ -250,7 +234,7 @@ fn run_script(setting: Setting, script: &[Step]) -> Result<u32, (usize, String)>
             run.check().await.map_err(|violation| (steps_run, violation))?;
         }
         println!("exemptions: {:?}", run.exempted);
-        Ok(run.early_losses)
+        Ok(())
     })
 }
 
@@ -286,7 +270,6 @@ impl Run {
             charged,
             in_doubt,
             exempted,
-            early_losses: 0,
         }
     }
 
@@ -325,6 +308,24 @@ impl Run {
                 if self.site.sales[sale].is_online {
                     sleep(CONTACT_INTERVAL).await;
                 }
+            }
+            Step::Suspend(any) => {
+                // An online license changes only at its next sync.
+                let is_direct = |(_, sale): &(usize, &Sale)| !sale.is_online;
+                let sales: Vec<_> = self.serving().filter(is_direct).map(|it| it.0).collect();
+                let Some(&sale) = sales.get(any % sales.len().max(1)) else { return Ok(()) };
+                let old = self.site.sales[sale].terms.clone();
+                let suspend = |terms: &mut Terms, model: &mut Model| {
+                    terms.suspend();
+                    *model = terms.model();
+                };
+                self.site.update(sale, suspend).await;
+                self.settle(2 * SETTLE).await?;
+                let reinstate = |terms: &mut Terms, model: &mut Model| {
+                    *model = old.model();
+                    *terms = Terms { serial: terms.serial, issued: terms.issued, ..old };
+                };
+                self.site.update(sale, reinstate).await;
             }
             Step::GoOnline(any) => {
                 let Some(sale) = local(any) else { return Ok(()) };
@@ -422,6 +423,7 @@ impl Run {
             step,
             Step::Sell { .. }
                 | Step::Revoke(_)
+                | Step::Suspend(_)
                 | Step::AddSeat(_)
                 | Step::Borrow
                 | Step::Consume { .. }

@@ -351,6 +351,6 @@ async fn setting_the_clock_back_up_to_a_day_is_allowed_but_does_not_extend_a_lic
         stays_usable(&start().await.unwrap(), HOUR / 3).await;
     }
     let seat = start().await.unwrap();
-    assert!(tokio::time::timeout(HOUR / 2, seat.lost()).await.is_ok());
+    assert!(tokio::time::timeout(HOUR / 2, seat.must_stop()).await.is_ok());
     assert_eq!(start().await.unwrap_err().reason(), Reason::LicenseExpired);
 }

@@ -45,16 +45,19 @@ async fn a_seat_is_not_lost_to_a_full_server_while_another_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seat_is_lost_if_all_servers_answer_and_none_has_a_free_one() {
+async fn a_seat_queues_if_all_servers_answer_and_none_has_a_free_one() {
     let mut site = Site::new(2).await;
     site.sell(OURS, FIRST, |_, _| {}).await;
     let seat = request(&site.client().await).send().await.unwrap();
     site.connect(0, false);
     sleep(3 * TTL).await;
-    let _colleague = request(&site.colleague(0).await).send().await.unwrap();
+    let colleague = request(&site.colleague(0).await).send().await.unwrap();
     site.connect(0, true);
-    let loss = timeout(2 * TTL, seat.lost()).await.unwrap();
-    assert!(loss.to_string().contains("NO_SEAT_FREE"), "{loss}");
+    sleep(5 * TTL).await;
+    let is_queued = |why: &trine_client::Failure| why.reason == Reason::NoSeatFree;
+    assert!(matches!(seat.standing(), Standing::Overdue { why: Some(why) } if is_queued(&why)));
+    drop(colleague);
+    timeout(TTL, seat.until_usable()).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

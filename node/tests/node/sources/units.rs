@@ -74,13 +74,14 @@ async fn a_charge_of_several_licenses_is_proved_again_until_one_is_revoked() {
     let first = sell(&mut site, OURS, SERVER, 2).await;
     sell(&mut site, OURS, SERVER, 3).await;
     let client = site.client().await;
-    let required = || client.consume(PRODUCT, 4).id(LeaseId(1)).require_proof().send();
+    let required = || client.consume(PRODUCT, 4).id(LeaseId(1)).send();
     assert!(required().await.unwrap().proved);
     site.update(first, |_, model| model.units = Some(20)).await;
     assert_eq!(consume(&client, 4, 1).await, Ok((1, true)));
 
     site.update(first, |terms, _| terms.revoke()).await;
-    assert_eq!(consume(&client, 4, 1).await, Ok((1, false)));
+    let unproved = client.consume(PRODUCT, 4).id(LeaseId(1)).allow_unproved().send().await.unwrap();
+    assert_eq!((unproved.remaining, unproved.proved), (1, false));
     assert!(
         matches!(required().await, Err(CallError::Unknown(why)) if why.reason == Reason::ProofRefused)
     );

@@ -1,5 +1,6 @@
 """The seats of this process, including those that the program no longer refers to."""
 
+import os
 import sys
 import warnings
 import weakref
@@ -22,6 +23,11 @@ _seats: dict[Seat, _Entry] = {}
 _unreferenced: dict[str, Seat] = {}
 # A warning names the first line of code outside these modules.
 _INTERNAL = ("trine", "weakref")
+
+# A forked child can use its parent's seats, but does not hold them.
+if sys.platform != "win32":
+    os.register_at_fork(after_in_child=_seats.clear)
+    os.register_at_fork(after_in_child=_unreferenced.clear)
 
 
 def add(handle: object, owner: "BaseClient", seat: Seat) -> None:

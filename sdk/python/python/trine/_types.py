@@ -20,11 +20,13 @@ class SeatOptions(TypedDict, total=False):
     """The keyword arguments of `seat` and `seats`. A number is a duration in seconds."""
 
     wait: Duration
-    """How long to queue: under 24 h, 0 by default."""
+    """How long to queue, or to wait out an outage: under 24 h, 0 by default."""
     ttl: Duration
     """How long a seat stays taken after a crash: 1 s to 24 h, 30 s by default."""
     reacquire: bool
-    """Whether a seat whose lease has ended, as after a sleep, queues for a new one."""
+    """Whether a seat may come back from a pause with other features."""
+    pause_limit: Duration | None
+    """How long a seat may be overdue before it is lost; no limit by default."""
     holder: str | None
     """The label that operators see."""
     user: str | None
@@ -62,7 +64,7 @@ class State(Enum):
     """Not usable until it is renewed or acquired again."""
     LOST = "lost"
     RELEASED = "released"
-    """Released, or inherited through fork."""
+    """Released by the program."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,7 +9,7 @@ fn no_such_lease() -> Failure {
 
 impl Scenario {
     fn tolerant() -> Self {
-        let mut seat = Self::new(Recovery::Once);
+        let mut seat = Self::new(Recovery::Queue);
         seat.state.details.outage_tolerance = Duration::from_mins(15);
         seat
     }
@@ -31,7 +31,7 @@ impl Scenario {
 
 #[test]
 fn a_seat_reclaims_within_its_hold_and_then_waits_as_paused() {
-    let mut seat = Scenario::new(Recovery::Once);
+    let mut seat = Scenario::new(Recovery::Queue);
     seat.renewal_fails(20, no_such_lease());
     assert_eq!(seat.search_priority(), Some(RestorePriority::Running));
     seat.search_fails(21, refusal(Reason::NoSeatFree, "", 7));
@@ -63,26 +63,29 @@ fn a_seat_reclaims_within_its_tolerance_until_the_freeze_ends_without_a_free_sea
 }
 
 #[test]
-fn only_a_refusal_that_waiting_cannot_change_loses_the_seat() {
+fn only_a_decision_loses_the_seat() {
     let cases = [
         (Reason::NoSeatFree, "paused"),
         (Reason::QueueFull, "paused"),
         (Reason::UnknownProduct, "paused"),
-        (Reason::LicenseExpired, "lost"),
+        (Reason::PolicyDenied, "lost"),
     ];
     for (reason, expected) in cases {
-        for recovery in [Recovery::Once, Recovery::WithinTolerance] {
+        for recovery in [Recovery::Queue, Recovery::WithinTolerance] {
             let mut seat = Scenario::new(recovery);
             seat.renewal_fails(120, no_such_lease());
             seat.search_fails(121, refusal(reason, "", 7));
-            assert_eq!(seat.standing(121), expected, "{recovery:?} and {reason}");
+            if seat.state.lost.is_none() {
+                seat.search_fails(130, refusal(reason, "", 7));
+            }
+            assert_eq!(seat.standing(130), expected, "{recovery:?} and {reason}");
         }
     }
 }
 
 #[test]
 fn a_lease_in_the_backup_queues_during_the_freeze_and_keeps_its_place_when_it_expires() {
-    let mut seat = Scenario::new(Recovery::Once);
+    let mut seat = Scenario::new(Recovery::Queue);
     seat.renewal_fails(120, refusal(Reason::Restored, "", 7));
     assert_eq!(seat.search_priority(), Some(RestorePriority::Paused));
     assert_eq!(seat.renewal_fails(130, unreachable()), None);
@@ -92,12 +95,12 @@ fn a_lease_in_the_backup_queues_during_the_freeze_and_keeps_its_place_when_it_ex
 
 #[test]
 fn a_seat_whose_lease_expired_before_the_restore_also_has_priority() {
-    let mut seat = Scenario::new(Recovery::Once);
+    let mut seat = Scenario::new(Recovery::Queue);
     seat.renewal_fails(120, refusal(Reason::LeaseEnded, EXPIRED, 0));
-    seat.search_fails(121, refusal(Reason::Restored, "", 7));
+    seat.receive_queue_reply(121, Freeze::Active);
     assert_eq!(
-        (seat.standing(121), seat.search_priority()),
-        ("paused", Some(RestorePriority::Paused))
+        (seat.standing(121), seat.search_priority(), seat.reason()),
+        ("paused", Some(RestorePriority::Paused), Reason::Restored)
     );
 }
 
@@ -113,7 +116,7 @@ fn a_reclaim_is_repeated_at_a_server_that_would_leave_it_queued() {
 
 #[test]
 fn a_freeze_that_is_no_longer_confirmed_counts_as_an_outage() {
-    let mut seat = Scenario::new(Recovery::Once);
+    let mut seat = Scenario::new(Recovery::Queue);
     seat.renewal_fails(120, no_such_lease());
     seat.receive_queue_reply(121, Freeze::Active);
     seat.step(141, Event::Tick);
@@ -124,10 +127,9 @@ fn a_freeze_that_is_no_longer_confirmed_counts_as_an_outage() {
 
 #[test]
 fn a_lease_that_was_renewed_after_the_restore_ends_like_any_other() {
-    let mut seat = Scenario::new(Recovery::Once);
+    let mut seat = Scenario::new(Recovery::Queue);
     seat.step(25, Event::Tick);
     seat.step(25, Event::Renewed(Some(Held { epoch: 7, ..found(25).held })));
     seat.renewal_fails(200, refusal(Reason::LeaseEnded, EXPIRED, 7));
-    seat.search_fails(201, refusal(Reason::NoSeatFree, "", 7));
-    assert_eq!(seat.standing(201), "lost");
+    assert!(matches!(seat.plan.phase, Phase::Ended(_, AfterEnd::Retry)));
 }

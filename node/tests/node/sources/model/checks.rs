@@ -214,7 +214,6 @@ impl Run {
             sleep_until(end.min(Instant::now() + TTL / 30)).await;
             let will_free_a_seat = |job: &Job| job.is_idle == Some(true) && job.runs();
             if self.jobs.iter().any(will_free_a_seat) && self.jobs.iter().any(Job::is_lost) {
-                self.early_losses += 1;
                 self.check_jobs(Job::is_lost).await?;
             }
         }
@@ -257,6 +256,10 @@ impl Run {
                     let (map, standing) = (seat.current_grant().feature_map, seat.standing());
                     if let Some(proof) = seat.proof() {
                         require(map == proof.terms().feature.map, "P1: stale features")?;
+                    }
+                    if let Standing::Lost(loss) = &standing {
+                        let is_revocation = loss.to_string().contains("LICENSE_REVOKED");
+                        require(is_revocation, &format!("P7: {need:?} is lost: {loss}"))?;
                     }
                     // A program that has not asked to reacquire does not read its features again.
                     job.accepts_other_features &= !standing.is_usable();

@@ -111,6 +111,8 @@ interface Lib {
 
   int trine_request_set_reacquire(Pointer request, byte reacquire);
 
+  int trine_request_set_pause_limit_ms(Pointer request, long limit);
+
   int trine_request_set_holder(Pointer request, byte[] holder);
 
   int trine_request_set_user(Pointer request, byte[] user);

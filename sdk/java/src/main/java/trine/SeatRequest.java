@@ -109,9 +109,14 @@ public final class SeatRequest {
     return with(LIB::trine_request_set_ttl_ms, millis("ttl", ttl));
   }
 
-  /** Sets whether a seat whose lease has ended queues for a new one instead of being lost. */
+  /** Sets whether a seat may come back from a pause with other features. */
   public SeatRequest withReacquire(boolean reacquire) {
     return with(LIB::trine_request_set_reacquire, (byte) (reacquire ? 1 : 0));
+  }
+
+  /** Sets how long a seat may be overdue before it is lost. There is no limit by default. */
+  public SeatRequest withPauseLimit(Duration limit) {
+    return with(LIB::trine_request_set_pause_limit_ms, millis("pauseLimit", limit));
   }
 
   /** Sets the label that operators see: up to 128 bytes. */
