@@ -109,6 +109,12 @@ impl Agent {
     }
 
     fn config(self) -> Result<agent::Config, Failure> {
+        // The sidecar's manifests set both.
+        if environment("TRINE_POD_IP").is_some_and(|it| Some(it) == environment("TRINE_NODE_IP")) {
+            let what = "this pod has hostNetwork, so its agent would serve the whole machine";
+            return Err(Failure::usage(what)
+                .next("remove the agent from the pod, and give the program a credentials file"));
+        }
         let pair = |(cert, key)| Pair { cert, key };
         let default = SocketAddr::from((Ipv4Addr::LOCALHOST, wire::CLIENT_PORT));
         Ok(agent::Config {

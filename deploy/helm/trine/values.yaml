@@ -44,9 +44,8 @@ agent:
   env: []
   # The kubelet replaces a token after 80% of this time. The rest covers an API server outage.
   tokenSeconds: 86400
-  resources:
-    requests: {cpu: 50m, memory: 32Mi}
-    limits: {memory: 128Mi}
+  # By default, requests and limits of 100m CPU and 128Mi.
+  resources: {}
 
 # A Job that enrolls the nodes and forms the cluster. It does not change a formed cluster.
 bootstrap:

@@ -15,9 +15,10 @@ spec:
         readOnlyRootFilesystem: true
         runAsNonRoot: true
         seccompProfile: {type: RuntimeDefault}
+      # Equal, so that a Guaranteed pod stays so.
       resources: &resources
-        requests: {cpu: 50m, memory: 32Mi}
-        limits: {memory: 128Mi}
+        requests: {cpu: 100m, memory: 128Mi}
+        limits: {cpu: 100m, memory: 128Mi}
       volumeMounts: [{name: trine-launcher, mountPath: /trine}]
     - name: trine-agent
       image: trine:0.2.0
@@ -27,6 +28,9 @@ spec:
         - {name: TRINE_HOST, valueFrom: {configMapKeyRef: {name: trine-server, key: host}}}
         - {name: TRINE_CA, value: /etc/trine/ca.pem}
         - {name: TRINE_TOKEN_FILE, value: /etc/trine/token}
+        # With hostNetwork these are equal, and the agent refuses to start.
+        - {name: TRINE_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+        - {name: TRINE_NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
       # The kubelet's own probes cannot reach a pod's loopback address.
       startupProbe:
         exec: {command: [/usr/bin/trine-run, --probe, "tcp://127.0.0.1:22450"]}

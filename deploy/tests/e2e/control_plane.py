@@ -160,13 +160,19 @@ class Pod:
         assert int(user) or not context.get("runAsNonRoot"), "runAsUser breaks non-root policy"
         return f"{user}:{context.get('runAsGroup', group)}"
 
+    def value(self, variable):
+        if "value" in variable:
+            return variable["value"]
+        fields = {"status.podIP": self.network.address, "status.hostIP": "192.0.2.1"}
+        return fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
+
     def container(self, spec):
         return Container(
             f"{self.name}-{spec['name']}",
             self.network,
             [it.replace("$$", "$") for it in spec.get("command", ["trine"]) + spec.get("args", [])],
             user=self.user(spec),
-            env={it["name"]: it["value"] for it in spec.get("env", [])},
+            env={it["name"]: self.value(it) for it in spec.get("env", [])},
             mounts=[(self.shared_memory, "/dev/shm", False)]
             + [
                 (self.volumes[it["name"]], it["mountPath"], it.get("readOnly"))

@@ -84,6 +84,12 @@ def test_an_upgrade_with_a_pinned_sidecar_restarts_no_application(tmp_path, vers
     assert pods(APPLICATION, f"--set=agent.imageTag={version}")["cad"] == old["cad"]
 
 
+def test_the_sidecar_keeps_a_guaranteed_pod_so():
+    [sidecar] = pods(APPLICATION)["cad"]["spec"]["initContainers"]
+    requests, limits = (sidecar["resources"][it] for it in ("requests", "limits"))
+    assert requests == limits and set(limits) == {"cpu", "memory"}
+
+
 @pytest.mark.parametrize(
     ("values", "restarts"),
     [

@@ -14,6 +14,13 @@ security context, or one for root, so the container has its own.
 {{- $container := include "trine.container" . | fromYaml }}
 {{- with .Values.agent.imageTag }}
 {{- $_ := set $container "image" (printf "%s:%s" $.Values.image.repository .) }}
+{{- end }}
+{{- /* Equal requests and limits keep a Guaranteed pod so. A pod that pins a 0.1 image must not change. */}}
+{{- $keepsOldPod := hasPrefix "0.1." (default "" .Values.agent.imageTag) }}
+{{- $size := dict "cpu" "100m" "memory" "128Mi" }}
+{{- $resources := dict "requests" $size "limits" $size }}
+{{- if $keepsOldPod }}
+{{- $resources = dict "requests" (dict "cpu" "50m" "memory" "32Mi") "limits" (pick $size "memory") }}
 {{- end -}}
 - name: trine-agent
   {{- toYaml $container | nindent 2 }}
@@ -29,9 +36,13 @@ security context, or one for root, so the container has its own.
     {{- if .Values.external.signInSecret }}
     - {name: TRINE_SIGN_IN_DIR, value: /etc/trine}
     {{- end }}
+    {{- if not $keepsOldPod }}
+    - {name: TRINE_POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+    - {name: TRINE_NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
+    {{- end }}
     {{- with .Values.agent.env }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- include "trine.loopbackProbe" 22450 | nindent 2 }}
-  resources: {{ toJson .Values.agent.resources }}
+  resources: {{ toJson (.Values.agent.resources | default $resources) }}
   volumeMounts:
     - {name: trine-identity, mountPath: /etc/trine, readOnly: true}
     - {name: trine-state, mountPath: /var/lib/trine}
