@@ -93,7 +93,7 @@ pub(super) fn cause(
             ));
         }
         Refusal::LicenseExpired { license, .. } => *license,
-        Refusal::LicenseGone { .. } => service.peek(|ledger| ledger.grant(lease?))?.0.license,
+        Refusal::LicenseGone { .. } => service.peek(|ledger| ledger.lease_details(lease?))?.license,
         _ => return None,
     };
     let terms = service.peek(|ledger| ledger.entitlement(license))?.terms;

@@ -163,6 +163,17 @@ fn whoever_has_paid_can_work_and_is_charged_once() {
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }
 
+#[test]
+fn a_seat_that_has_left_a_revoked_license_outlasts_the_suspension_of_its_next() {
+    let setting = Setting { is_pinned: false, is_signed_in: false, last_vendor: OURS };
+    let place = Place::Server(0);
+    let sell =
+        Step::Sell { vendor: OURS, place, seats: 1, map: 1, is_trial: false, is_pool: false };
+    let need = Need { count: 1, features: 0, via_agent: false };
+    let start = Step::Start { need, waits: false, reacquires: false };
+    run_script(setting, &[sell, start, sell, Step::Revoke(0), Step::Suspend(0)]).unwrap();
+}
+
 fn choose(seed: u64) -> (Setting, Vec<Step>) {
     let rng = &mut StdRng::seed_from_u64(seed);
     // Only a pinned program can tell vendors apart.
