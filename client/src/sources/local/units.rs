@@ -53,13 +53,6 @@ impl Store {
             let message = Detail::NodeLocked.tag(message);
             return Err(Failure::new(Outcome::NotDone, Reason::LicenseGone, message));
         }
-        // An agent's caller cannot verify that a node-locked license is on its machine.
-        if request.pin.requires_proof && !request.pin.nonce.is_empty() && !paths.is_empty() {
-            let message = format!(
-                "the agent cannot prove the units of its node-locked license of {product}; give the program access to that license's directory, or have its vendor allow unproved charges"
-            );
-            return Err(Failure::new(Outcome::NotDone, Reason::LevelTooLow, message));
-        }
         for path in paths.iter().flatten() {
             // Changes are saved even after a refusal, because they include the clock's reading.
             let result = self.update(path, |state, keys| {
@@ -68,8 +61,7 @@ impl Store {
                     .earlier(context, keys, request, now_ms)
                     .map(|it| it.map_err(|why| vec![why]));
                 Ok(earlier.unwrap_or_else(|| {
-                    let remaining =
-                        state.charge(context, keys, (product, request.units), now_ms)?;
+                    let remaining = state.charge(context, keys, request, now_ms)?;
                     state.remember(request, remaining, now_ms);
                     charged(path, state);
                     Ok((remaining, context.verifier().is_some()))
@@ -149,9 +141,10 @@ impl State {
         &mut self,
         context: &Context,
         keys: &Keys,
-        (product, units): (&str, u64),
+        request: &source::Charge,
         now_ms: u64,
     ) -> Result<u64, Vec<Failure>> {
+        let (product, units) = (&request.product, request.units);
         if units == 0 {
             return Err(vec![invalid("consume at least one unit")]);
         }
@@ -177,6 +170,13 @@ impl State {
                 |index: usize| self.entries[index].refusal(Reason::UnitsExhausted, &why);
             causes.extend(serving.first().map(|(index, ..)| exhausted(*index)));
             return Err(causes);
+        }
+        // An agent's caller cannot verify that a node-locked license is on its machine.
+        if request.pin.requires_proof && !request.pin.nonce.is_empty() {
+            let message = format!(
+                "the agent cannot prove the units of its node-locked license of {product}; give the program access to that license's directory, or have its vendor allow unproved charges"
+            );
+            return Err(vec![Failure::new(Outcome::NotDone, Reason::LevelTooLow, message)]);
         }
         let mut uncharged = units;
         for (index, terms, date_ms, left) in serving {
