@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 from agent_support import Agent
+from local_support import at
 from test_serve import site, vendor_keys  # noqa: F401
 
 from conftest import eventually
@@ -157,6 +158,19 @@ def test_a_job_waits_for_a_license_that_has_ended_or_was_removed(server, network
         server.license(product, "--usage-period", "1d", *hosting)
     for job in jobs:
         job.hears("continuing the job")
+
+
+def test_a_job_outlasts_a_servers_clock_that_is_two_years_ahead(server):
+    until = time.strftime("%F", time.gmtime(time.time() + 10 * 86_400))
+    server.license("term", "--seats", 1, "--hosting", "server", "--expiration", until)
+    job = Job(server, server.as_user(), "term", "--ttl", "6s", *server.pin)
+    server.prefix = at("+730d")
+    server.serve()
+    eventually(job.is_paused)
+    job.hears("check the server's clock")
+    server.prefix = []
+    server.serve()
+    job.hears("continuing the job")
 
 
 def test_a_deny_rule_ends_a_paused_job(server, network):

@@ -93,7 +93,7 @@ fn out_of_date(cause: &CertificateError) -> Failure {
     };
     let message = format!(
         "the server's certificate {fact}; correct the clock, or if it is right, ask the license \
-         administrator to renew the certificate"
+         administrator to check the server's clock or renew the certificate"
     );
     Failure::new(Outcome::NotDone, Reason::Untrusted, Detail::CertificateDate.tag(message))
 }

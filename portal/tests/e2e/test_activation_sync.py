@@ -50,6 +50,17 @@ def test_a_running_job_keeps_contact_and_hears_of_a_revocation(portal, tmp_path)
         assert job.wait(60) == 3 and "revoked" in job.stderr.read()
 
 
+def test_a_job_pauses_while_the_portal_is_down_beyond_its_contact_interval(portal, tmp_path):
+    user, product, _ = activated(portal, tmp_path, contact_every="8s")
+    with user.job(product, "--ttl", "3s") as job:
+        portal.stop()
+        try:
+            assert "portal can be reached again" in next(it for it in job.stderr if "paused" in it)
+        finally:
+            portal.start()
+        assert echoes(job)
+
+
 def test_a_refill_arrives_before_units_are_refused(portal, tmp_path):
     user, product, ticket = activated(portal, tmp_path, units=5)
     consume = ["units", "consume", product, 4]
