@@ -27,19 +27,33 @@ SOLVER = shlex.join(BATCH)
 @pytest.mark.parametrize(
     ("script", "code"),
     [
-        # Longer than the grace period, and than the doubt about a second signal.
+        # Longer than the grace period.
         (f"{SOLVER} 12; exit", 143),
         (f"trap 'kill $!' TERM; {SOLVER} 12 & wait", 143),
         (f"trap 'kill $!; wait' TERM; {SOLVER} 1 & wait; exit 5", 5),
-        (f"trap 'exit 5' TERM; {SOLVER} 1 & wait", 5),
     ],
-    ids=["dies", "passes it on", "passes it on and waits", "keeps it"],
+    ids=["dies", "passes it on", "passes it on and waits"],
 )
 def test_a_scripts_solver_gets_one_sigterm_and_its_time(cluster, start, script, code):
     job = start([], ["sh", "-c", script])
     kill([job.top], "TERM")
     assert (job.exit_code(), job.log()) == (code, ["saved"])
     assert not cluster.json("seats")["seats"]
+
+
+def test_a_solver_that_keeps_its_handler_gets_no_second_sigterm(start):
+    job = start([], ["sh", "-c", f"trap 'kill $!' TERM; {shlex.join(SUBJECT)} service & wait"])
+    kill([job.top], "TERM")
+    time.sleep(13)
+    assert job.log() == ["TERM"]
+    kill([job.top], "INT")
+    assert job.exit_code() == 143
+
+
+def test_a_solver_whose_script_keeps_the_signal_gets_it_after_the_time_to_save(start):
+    job = start(["--grace", "4s"], ["sh", "-c", f"trap 'exit 5' TERM; {SOLVER} 1 & wait"])
+    kill([job.top], "TERM")
+    assert (job.exit_code(), job.log()) == (5, ["saved"])
 
 
 def test_sigint_ends_what_has_survived_sigterm(start):

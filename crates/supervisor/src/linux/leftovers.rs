@@ -15,8 +15,8 @@ use super::tree;
 
 /// A process that runs this long after SIGTERM has survived it, and may get another.
 const SAVING_MAX: Duration = Duration::from_mins(10);
-/// How long a process that may have had a signal is left alone.
-const DOUBT_MAX: Duration = Duration::from_secs(10);
+/// The time to save for a job that cannot wait.
+const SAVING_MIN: Duration = Duration::from_secs(10);
 
 pub(super) struct Leftovers {
     /// The processes that have had SIGTERM, or the signal that has ended the program.
@@ -68,8 +68,9 @@ impl Leftovers {
 
     /// The user does not want to wait for them.
     pub(super) fn hasten(&mut self, now: Moment) {
-        if self.limit.is_some_and(|limit| now + DOUBT_MAX < self.since + limit) {
-            (self.limit, self.since) = (Some(DOUBT_MAX), now);
+        if self.limit.is_some_and(|limit| now + SAVING_MIN < self.since + limit) {
+            (self.limit, self.since) = (Some(SAVING_MIN), now);
+            self.end_doubt();
         }
     }
 
@@ -92,12 +93,13 @@ impl Leftovers {
             self.terminated.retain(|_| passed < SAVING_MAX);
             return false;
         };
-        // A paused job runs only briefly, and needs that time to save.
-        if !self.doubtful.is_empty()
-            && (passed >= DOUBT_MAX.min(limit / 2) || stop_at <= now + DOUBT_MAX)
-        {
+        // A process that may be saving has its whole time before it gets a signal. A paused job
+        // runs only briefly, and needs that time to save.
+        if passed >= limit || stop_at <= now + SAVING_MIN {
+            if self.doubtful.iter().any(|(pid, signal)| tree::handles(*pid, *signal)) {
+                self.since = now;
+            }
             self.end_doubt();
-            self.since = now;
         }
         let is_due = |pid: &Pid| !self.doubtful.contains_key(pid) && self.terminated.insert(*pid);
         tree::signal(tree::children().into_iter().filter(is_due), Signal::SIGTERM);
