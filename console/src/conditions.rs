@@ -32,8 +32,10 @@ const NOTICES: &[&str] = &[
     "PRODUCT_NAME_TAKEN",
     "REPEATED_DENIALS",
     "TOKENS_UNPRICED",
+    "UNITS_EXPIRING",
     "UNITS_LOW",
     "USAGE_UNREADABLE",
+    "USERS_WITHOUT_PLACE",
 ];
 
 /// The same for faults of servers, by the start of their codes.

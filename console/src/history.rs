@@ -158,6 +158,7 @@ fn of_vendor(report: &Report, inventory: &Inventory, vendor: &str) -> Report {
         inventory.products_of(vendor).into_iter().map(|it| it.name.as_str()).collect();
     let mut report = report.clone();
     report.products.retain(|it| products.contains(it.product.as_str()));
+    report.licenses.retain(|it| products.contains(it.product.as_str()));
     let Report { users, groups, projects, machines, months, tokens, .. } = &mut report;
     for rows in [users, groups, projects, machines, months, tokens] {
         rows.retain(|it| products.contains(it.product.as_str()));

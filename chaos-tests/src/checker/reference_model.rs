@@ -7,6 +7,8 @@
 //!
 //! The model is in `crates/ledger-model`, and is imported as `paper`. Its [`Said`] is a reply.
 
+#[path = "../../../crates/ledger/tests/support/choices.rs"]
+mod choices;
 mod cluster;
 mod replay;
 mod translate;

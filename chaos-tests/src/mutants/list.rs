@@ -8,10 +8,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "one-seat-too-many",
         mistake: "the capacity check allows one seat too many",
         changes: &[(
-            "crates/ledger/src/seats/placement.rs",
+            "crates/ledger/src/choice/until_level_6/placement.rs",
             "<= free && !own.is_over();",
             "<= free + u64::from(MUTANT) && !own.is_over();",
-        )],
+        ), ("crates/ledger/src/choice/search.rs", ".less(claims.on(it.id)).free();", ".less(claims.on(it.id)).free().max((MUTANT && own().taken == own().limit()).into());"), ("crates/ledger/src/choice/search.rs", "assert!(u64::from(cost)", "assert!(MUTANT || u64::from(cost)")],
     },
     Mutant {
         name: "expiry-not-counted",
@@ -334,12 +334,16 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "shrink-forgotten",
         mistake: "a license whose seat count was lowered still grants up to the earlier count",
         changes: &[(
-            "crates/ledger/src/seats/placement.rs",
+            "crates/ledger/src/choice/until_level_6/placement.rs",
             "            if fits {",
             "            static MOST: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
             let most = MOST.fetch_max(own.limit(), std::sync::atomic::Ordering::Relaxed);
             if fits || (MUTANT && own.taken < most) {",
-        )],
+        ), ("crates/ledger/src/choice/search.rs", "Stage::Regular => free(stage),", "Stage::Regular => {
+                    static MOST: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+                    let most = MOST.fetch_max(own().limit(), std::sync::atomic::Ordering::Relaxed);
+                    free(stage).max((MUTANT && own().taken < most).into())
+                }"), ("crates/ledger/src/choice/search.rs", "<= own.free(),", "<= own.free() || MUTANT,")],
     },
     Mutant {
         name: "another-reason",
@@ -595,10 +599,10 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "last-seat-kept-back",
         mistake: "a license grants one seat fewer than was sold",
         changes: &[(
-            "crates/ledger/src/seats/placement.rs",
+            "crates/ledger/src/choice/until_level_6/placement.rs",
             "let fits = u64::from(cost)",
             "let fits = u64::from(MUTANT) + u64::from(cost)",
-        )],
+        ), ("crates/ledger/src/choice/search.rs", "self.suits(it).is_ok() { amount }", "self.suits(it).is_ok() { amount - u64::from(MUTANT) }")],
     },
     Mutant {
         name: "tokens-begin-anew-with-a-leader",

@@ -1,11 +1,11 @@
 //! `trine borrow` and `trine return`: seats for use without a network.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use admin::connection::{self, Connection};
 use admin::report;
 use clap::Args;
-use common::dates::{parse_duration, show_date, show_millis};
+use common::dates::{parse_duration, show_date, show_duration, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
 use launcher::checkout::parse_map;
@@ -79,6 +79,9 @@ struct Shown {
     count: u32,
     until: Option<String>,
     remaining_seconds: u64,
+    /// Set if a new or extended borrow is shorter than requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
     /// Why it cannot be used: a code and a message.
     reason: Option<&'static str>,
     problem: Option<String>,
@@ -118,7 +121,8 @@ impl Borrow {
         let request = self.user.iter().fold(request, |request, user| request.user(user));
         let request = self.project.iter().fold(request, |request, name| request.project(name));
         let request = request.version(&self.version.unwrap_or_default()).features(self.features);
-        let shown = Shown::from(connection::block_on(async {
+        let asked_at = Instant::now();
+        let mut shown = Shown::from(connection::block_on(async {
             let connection = self.pinned.connect(call, None).await?;
             let borrowed = if self.extend {
                 connection.client.extend_borrowed(&product, period, &store).await
@@ -127,9 +131,22 @@ impl Borrow {
             };
             borrowed.map_err(|error| failed(&connection, &error))
         })?);
+        if is_shortened(period, Duration::from_secs(shown.remaining_seconds) + asked_at.elapsed()) {
+            let warning = format!(
+                "the borrow is shorter than {}, because no license with a free seat lasts that long; once one does, run `trine borrow {product} --extend --for PERIOD`",
+                show_duration(period)
+            );
+            call.console.note(format_args!("warning: {warning}"));
+            shown.warning = Some(warning);
+        }
         call.console.result(&shown, |page| page.line(shown.in_words()))?;
         Ok(Exit::Done)
     }
+}
+
+/// A holder stops slightly before its deadline, to allow for its clock.
+fn is_shortened(period: Duration, granted: Duration) -> bool {
+    granted + period / 100 + Duration::from_secs(2) < period
 }
 
 fn list(call: &Call, store: &Store) -> Result<Exit, Failure> {

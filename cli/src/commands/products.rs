@@ -157,6 +157,8 @@ fn notes(product: &Product) -> String {
         product.emergency.then(|| "emergency mode".to_owned()),
         product.trial.then(|| "trial".to_owned()),
         product.version.as_ref().map(|version| format!("up to version {version}")),
+        (product.scarce_features != 0)
+            .then(|| format!("features {:#x} are scarce", product.scarce_features)),
         units.map(|(left, total)| format!("{left} of {total} units left")),
         (product.reserved > 0).then(|| format!("{} free but reserved", product.reserved)),
         (!product.pools.is_empty())

@@ -60,6 +60,9 @@ struct Consume {
     /// Any text unique to this request; repeating it within 24h consumes nothing more
     #[arg(long, value_parser = request_id)]
     id: Option<LeaseId>,
+    /// What the use is charged to in reports [default: TRINE_PROJECT]
+    #[arg(long, value_name = "NAME")]
+    project: Option<String>,
     #[command(flatten)]
     pinned: Pinned,
     /// Fail without a proof, which is the default; a server that cannot give one charges nothing
@@ -89,6 +92,8 @@ struct Counter {
     sold: u64,
     used: u64,
     remaining: u64,
+    /// The units that were unused when the license ended.
+    expired: u64,
 }
 
 impl Units {
@@ -109,31 +114,36 @@ async fn list(call: &Call, account: Option<&AccountName>) -> Result<(), Failure>
     let counters =
         licenses.map_err(|error| connection.unread(&error))?.into_iter().filter_map(|terms| {
             let (sold, used) = (terms.units?, terms.units_used);
-            let remaining = sold.saturating_sub(used);
-            Some(Counter { product: terms.product, license: terms.license, sold, used, remaining })
+            let (product, license, unused) =
+                (terms.product, terms.license, sold.saturating_sub(used));
+            let (remaining, expired) = if terms.expired { (0, unused) } else { (unused, 0) };
+            Some(Counter { product, license, sold, used, remaining, expired })
         });
     let counters: Vec<_> = counters.collect();
     call.console.result(&json!({ "counters": counters }), |page| {
         if counters.is_empty() {
             return page.line("No license has a unit counter.");
         }
-        let rows =
-            counters.into_iter().map(|Counter { product, license, sold, used, remaining }| {
-                vec![product, license, sold.to_string(), used.to_string(), remaining.to_string()]
-            });
-        page.table(&["product", "license", "sold", "used", "remaining"], rows);
+        let rows = counters.into_iter().map(|it| {
+            let counts = [it.sold, it.used, it.remaining, it.expired].map(|it| it.to_string());
+            Vec::from_iter([it.product, it.license].into_iter().chain(counts))
+        });
+        page.table(&["product", "license", "sold", "used", "remaining", "expired"], rows);
     })
 }
 
 impl Consume {
     async fn run(self, call: &Call) -> Result<(), Failure> {
-        let Self { product, units, id, pinned, allow_unproved, requester, .. } = self;
+        let Self { product, units, id, project, pinned, allow_unproved, requester, .. } = self;
         let connection = connect(call, &pinned, &[], &[]).await?;
         let is_pinned = !pinned.roots()?.is_empty();
         let id = id.unwrap_or_else(|| connection.client.mint());
         let mut request = connection.client.consume(&product, units).id(id);
         if allow_unproved {
             request = request.allow_unproved();
+        }
+        if let Some(project) = project {
+            request = request.project(project);
         }
         if let Some(user) = requester.user {
             request = request.user(user);

@@ -109,7 +109,7 @@ struct List {
     /// Add the columns user, machine, count, flags, units, rule, project, idle_ms and paid_for to the CSV of records
     #[arg(long, requires = "csv", conflicts_with = "by")]
     details: bool,
-    /// Show a report by product, user, group, project, machine, month, token, denial (its reason), hour (of the week) or time
+    /// Show a report by product, license, user, group, project, machine, month, token, denial (its reason), hour (of the week) or time
     #[arg(long, value_name = "VIEW")]
     by: Option<reports::View>,
     /// Time zone of months and hours: Europe/Berlin, or +02:00 [default: the site policy's, or UTC]

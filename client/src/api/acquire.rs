@@ -182,6 +182,13 @@ impl Acquire {
         self
     }
 
+    /// Marks the request as that of a running program, whose features are those of its last lease.
+    #[doc(hidden)]
+    pub fn replacing(mut self) -> Self {
+        self.edit().replaces = Some(true);
+        self
+    }
+
     /// Takes over a lease that an earlier process acquired for this request, instead of sending it.
     #[doc(hidden)]
     pub fn resume(self, lease: Resumed) -> Option<Seat> {

@@ -502,16 +502,15 @@ impl Plan {
             None if state.is_refused_by_ledger() => CurrentSource::Asked,
             // In an outage, the renewals detect when the server is back.
             None | Some(AfterEnd::Lost | AfterEnd::Notice) => CurrentSource::Skipped,
-            Some(AfterEnd::Retry) => CurrentSource::Decides,
-            Some(AfterEnd::Recover) if state.is_vacant || self.pause.is_some() => {
+            Some(AfterEnd::FollowRestore)
+                if restore_priority != Some(RestorePriority::Paused)
+                    && state.held.hold.is_safe(now) =>
+            {
+                CurrentSource::Asked
+            }
+            Some(AfterEnd::Retry | AfterEnd::Recover | AfterEnd::FollowRestore) => {
                 CurrentSource::Decides
             }
-            Some(AfterEnd::Recover) => CurrentSource::Replaces,
-            Some(AfterEnd::FollowRestore) if restore_priority == Some(RestorePriority::Paused) => {
-                CurrentSource::Decides
-            }
-            Some(AfterEnd::FollowRestore) if state.held.hold.is_safe(now) => CurrentSource::Asked,
-            Some(AfterEnd::FollowRestore) => CurrentSource::Replaces,
         };
         let grant = &state.held.grant;
         let feature = Feature { map: grant.feature_map, text: grant.feature_text.clone() };

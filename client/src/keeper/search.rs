@@ -233,7 +233,7 @@ impl Search<'_> {
         mut params: AcquireParams,
     ) -> Result<Vec<Found>, AcquireError> {
         let (request, kind) = (Arc::clone(&params.request), self.sources.all[source].kind());
-        if let (Some(feature), Kind::Server) = (self.constraints.feature_at(source), kind) {
+        if let (Some(feature), Kind::Server) = (&self.constraints.feature, kind) {
             Arc::make_mut(&mut params.request).items[0].features |= feature.map;
         }
         if let Some((current, _)) = self.constraints.current {
@@ -242,7 +242,7 @@ impl Search<'_> {
             request.reclaim = restore_priority == Some(RestorePriority::Running);
             request.paused = restore_priority == Some(RestorePriority::Paused);
             request.former_token = restore_priority.map_or(0, |_| self.constraints.token);
-            request.start = false;
+            (request.start, request.replaces) = (false, Some(true));
             params.on_freeze.take_if(|_| source != current);
         }
         let target = &*self.sources.all[source];
@@ -250,7 +250,7 @@ impl Search<'_> {
             Some(answers) => Box::pin(dry_run(target, &params, Some((&*answers, source)))).await?,
             None => target.take(params).await?,
         };
-        if !leases.iter().all(|held| self.constraints.admits_grant(source, held)) {
+        if !leases.iter().all(|held| self.constraints.admits_grant(held)) {
             // A lease with a chosen id may be in use by an earlier copy of the request.
             if self.params.lease.is_none() {
                 self.release_unused(leases).await;
@@ -437,13 +437,12 @@ impl Search<'_> {
             error.reason().is_outage() && !self.sources.all[*source].is_wrong_guess()
         });
         sort_by_key(&mut errors, |(source, error)| {
-            let decides = [CurrentSource::Decides, CurrentSource::Replaces]
-                .map(|it| self.constraints.treats(*source, it));
+            let decides = self.constraints.treats(*source, CurrentSource::Decides);
             let reason = error.reason();
             let is_absent = self.sources.all[*source].is_wrong_guess();
             (
                 is_absent,
-                !decides.contains(&true),
+                !decides,
                 keeps_searching && !order::is_transient(reason),
                 error
                     .failure()

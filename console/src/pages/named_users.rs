@@ -13,7 +13,7 @@ use wire::v2::{LicenseTerms, NamedUser};
 use super::license_actions::terms;
 use super::{Confirm, licenses, require_operator};
 use crate::params::Params;
-use crate::show::{Count, Text};
+use crate::show::{Count, Date, Text};
 use crate::table::Table;
 use crate::{App, problem};
 
@@ -47,7 +47,8 @@ pub(super) async fn show(
     let users = Table::new("users", &params, found)
         .text("User", |it| &it.user)
         .number("Devices", |it| it.machines.len())
-        .text("Machines", |it| it.machines.join(", "));
+        .text("Machines", |it| it.machines.join(", "))
+        .column("Last use", |it| it.last_use_ms);
     let page = NamedUsers { visitor, terms, limit, params: &params, users };
     Ok(Page::new("Named users", &page).section(licenses::PATH))
 }

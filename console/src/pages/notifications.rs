@@ -19,7 +19,10 @@ const KINDS: &[(&str, &[&str])] = &[
         "A server is down",
         &["CLUSTER_DOWN", "LEADER_", "NODE_", "BALANCER_", "DOOR_", "KEEPALIVED_", "VIRTUAL_IP_"],
     ),
-    ("A license is about to end, or does not serve", &["LICENSE_"]),
+    (
+        "A license is about to end, or does not serve",
+        &["LICENSE_", "UNITS_EXPIRING", "USERS_WITHOUT_PLACE"],
+    ),
     ("A credential is about to end", &["CREDENTIAL_ENDING", "CERTIFICATE_ENDING"]),
     ("Requests are denied repeatedly", &["REPEATED_DENIALS"]),
     ("Few units or devices are left", &["UNITS_LOW", "DEVICES_LOW"]),

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use reports::{Consumer, Product, Report};
+use reports::{Consumer, LicenseUse, Product, Report};
 
 use super::ROWS_MAX;
 use crate::params::Params;
@@ -12,6 +12,7 @@ use crate::table::Table;
 pub(super) struct ReportTables<'a> {
     report: &'a Report,
     pub(super) products: Table<'a, &'a Product>,
+    pub(super) licenses: Table<'a, &'a LicenseUse>,
     pub(super) reasons: Table<'a, Reason<'a>>,
     pub(super) denied: Table<'a, &'a Consumer>,
     pub(super) waits: Table<'a, &'a Product>,
@@ -51,6 +52,7 @@ impl<'a> ReportTables<'a> {
         Self {
             report,
             products: capacity(report, params),
+            licenses: licenses(report, params),
             reasons: Table::new("denials", params, reasons)
                 .text("Product", |it| it.product)
                 .text("Reason", |it| it.reason)
@@ -105,6 +107,25 @@ fn capacity<'a>(report: &'a Report, params: &'a Params) -> Table<'a, &'a Product
         .number("At 99%", spare)
 }
 
+/// Those that lack the most seats come first.
+fn licenses<'a>(report: &'a Report, params: &'a Params) -> Table<'a, &'a LicenseUse> {
+    let mut licenses: Vec<_> = report.licenses.iter().collect();
+    licenses.sort_by_key(|it| (it.ended, Reverse(it.seats_short)));
+    Table::new("by-license", params, licenses)
+        .text("License", |it| &it.license)
+        .text("Product", |it| &it.product)
+        .number("Features", |it| it.feature_map)
+        .number("Capacity", |it| it.capacity.unwrap_or(u64::MAX))
+        .number("Peak", |it| it.peak_seats)
+        .decimal("Seat hours", |it| it.seat_hours)
+        .number("True denials", |it| it.true_denials)
+        .decimal("Overdraft hours", |it| it.overdraft_hours)
+        .number("Seats for 99%", |it| it.seats_p99)
+        .number("At 99%", |it| {
+            it.capacity.map_or(i128::MAX, |seats| i128::from(seats) - i128::from(it.seats_p99))
+        })
+}
+
 fn consumers<'a>(
     id: &'static str,
     title: &'static str,
@@ -122,6 +143,17 @@ fn consumers<'a>(
 }
 
 impl ReportTables<'_> {
+    pub(super) fn license_margin(&self, license: &LicenseUse) -> Label {
+        match (license.capacity, license.seats_short) {
+            _ if license.ended => Label::new("", "Ended"),
+            (None, _) => Label::new("", "Unlimited"),
+            (Some(seats), 0) => {
+                Label::new("good", format!("{} spare", (seats - license.seats_p99).grouped()))
+            }
+            (Some(_), short) => Label::new("warn", format!("{short} short")),
+        }
+    }
+
     /// The capacity, compared with 99% of demand. Products share a token pool, so only the pool can
     /// have something to spare.
     pub(super) fn margin(&self, product: &Product) -> Label {
@@ -129,11 +161,14 @@ impl ReportTables<'_> {
         let is_short_pool = |it: &Product| {
             product.pools.contains(&it.product) && it.capacity.is_some_and(|all| all < it.seats_p99)
         };
+        let own = self.report.licenses.iter().filter(|it| it.product == product.product);
+        let lacking: u64 = own.filter(|it| !it.ended).map(|it| it.seats_short).sum();
         match product.capacity {
-            None => Label::new("", "Unlimited"),
             Some(seats) if seats < needed => {
                 Label::new("warn", format!("{} short", needed - seats))
             }
+            _ if lacking > 0 => Label::new("warn", format!("{lacking} short on a license")),
+            None => Label::new("", "Unlimited"),
             Some(_) if self.report.products.iter().any(is_short_pool) => {
                 Label::new("warn", "Too few tokens")
             }

@@ -32,7 +32,8 @@ pub fn describe(terms: &LicenseTerms) -> Vec<String> {
         }),
         (!terms.station.is_empty()).then(|| format!("counted by {}", terms.station)),
         terms.units.map(|units| {
-            format!("{} of {units} units left", units.saturating_sub(terms.units_used))
+            let state = if terms.expired { "expired unused" } else { "left" };
+            format!("{} of {units} units {state}", units.saturating_sub(terms.units_used))
         }),
         terms
             .named_users

@@ -81,21 +81,26 @@ impl Model {
         if self.borrows_too_many(&ask, 0) || self.leaves_too_few_unborrowed(&ask, &seat.parts) {
             return Said::Refused("policy_maximum");
         }
-        let mut lasts = period;
-        for edition in seat.parts.iter().map(|(license, _)| self.current(*license)) {
-            if self.withholds(edition.id, &ask, &known.options) {
-                return Said::Refused("policy_denied");
+        let mut lasts = self.extensible(&ask, &seat.parts, period);
+        if lasts != Ok(period) && self.chosen(&ask, Some(token)).is_some_and(|it| *it != seat.parts)
+        {
+            // The ledger has moved the borrow. Its new licenses must suit, and last longer.
+            let mut without = self.clone();
+            let request = without.get_mut(id).unwrap();
+            (request.state, request.extras.borrow) = (RequestState::Open, Some(period));
+            request.options.features |= request.options.granted_features;
+            let moved = without.fit(&ask, &Parts::new(), Some((token, seat.parts[0].0)));
+            let longer = moved.clone().and_then(|parts| without.extensible(&ask, &parts, period));
+            if longer.ok() <= Some(lasts.unwrap_or(0).max(seat.deadline - self.clock)) {
+                return Said::Refused("invalid_placement");
             }
-            if Some(period) > self.sold(edition).borrow_max {
-                return Said::Refused("borrow_refused");
-            }
-            if self.taken(edition.id, ask.product) > self.limit(edition) {
-                return Said::Refused("license_gone");
-            }
-            if let Some((until, date)) = edition.until.zip(self.date.at(self.clock)) {
-                lasts = lasts.min((until - date) as u64);
-            }
+            (seat.parts, lasts) = (moved.unwrap(), longer);
+            self.seat_mut(id).parts.clone_from(&seat.parts);
         }
+        let lasts = match lasts {
+            Ok(lasts) => lasts,
+            Err(why) => return Said::Refused(why),
+        };
         if let Err(why) = self.charge_price_increase(&ask, &mut seat.parts) {
             return Said::Refused(why);
         }
@@ -103,6 +108,26 @@ impl Model {
         let deadline = seat.deadline;
         self.get_mut(id).unwrap().state = RequestState::Live(seat);
         Said::Renewed(deadline)
+    }
+
+    /// Returns how much of a period these licenses allow a borrow.
+    fn extensible(&self, ask: &Ask, parts: &Parts, period: u64) -> Result<u64, &'static str> {
+        let mut lasts = period;
+        for edition in parts.iter().map(|(license, _)| self.current(*license)) {
+            if self.withholds(edition.id, ask, self.options(ask.id)) {
+                return Err("policy_denied");
+            }
+            if Some(period) > self.sold(edition).borrow_max {
+                return Err("borrow_refused");
+            }
+            if self.taken(edition.id, ask.product) > self.limit(edition) {
+                return Err("license_gone");
+            }
+            if let Some((until, date)) = edition.until.zip(self.date.at(self.clock)) {
+                lasts = lasts.min((until - date) as u64);
+            }
+        }
+        Ok(lasts)
     }
 
     pub(super) fn counts_instances(&self, product: &str) -> bool {
@@ -120,7 +145,13 @@ impl Model {
 
     /// Finds seats for a new or waiting request.
     pub(super) fn decide(&self, ask: &Ask) -> Result<Parts, Refused> {
-        let (Extras { count, borrow }, claims) = (self.extras(ask.id), self.claims(ask));
+        let (Extras { count, borrow }, claimants) = (self.extras(ask.id), self.claimants(ask));
+        let possible = self.possible_claims(ask, &claimants);
+        let claims = match possible.clone() {
+            Some(_) if self.chosen(ask, None).is_some() => Parts::new(),
+            Some(claims) => claims,
+            None => self.claims(ask.product, &claimants),
+        };
         if self.is_unknown(ask.product) {
             return Err(("unknown_product", false));
         }
@@ -143,6 +174,9 @@ impl Model {
                     }
                     return Ok(parts);
                 }
+                "seats_reserved"
+            }
+            Err("no_seat_free") if possible.is_some() && self.choices.is_reserved => {
                 "seats_reserved"
             }
             Err(why @ "no_seat_free") => why,
@@ -168,17 +202,20 @@ impl Model {
     }
 
     /// Chooses the licenses for a request: the first that has enough free seats, or else several
-    /// in order. From level 6, less scarce seats are used first. `from` is the current license of
-    /// a lease that moves.
+    /// in order. At level 6, less scarce seats are used first. From level 7, the ledger's choice
+    /// comes first. `from` is the fencing token and the current license of a lease that moves.
     pub(super) fn fit(
         &self,
         ask: &Ask,
         claims: &Parts,
-        from: Option<u32>,
+        from: Option<(u64, u32)>,
     ) -> Result<Parts, &'static str> {
-        let leaves = from.filter(|_| self.extras(ask.id).count == 1);
+        let leaves = from.map(|it| it.1).filter(|_| self.extras(ask.id).count == 1);
+        let chosen = self.chosen(ask, from.map(|it| it.0));
         if !self.counts_instances(ask.product) {
-            return self.admit(ask, leaves).map(|license| vec![(license, 1)]);
+            return self
+                .admit(ask, leaves, chosen.map(|it| it[0].0))
+                .map(|license| vec![(license, 1)]);
         }
         let (mut usable, mut whys) = (Vec::new(), Vec::new());
         for edition in self.editions(ask.product).into_iter().filter(|it| leaves != Some(it.id)) {
@@ -198,6 +235,18 @@ impl Model {
             });
         }
         let count = self.extras(ask.id).count;
+        let free = match from {
+            Some(_) if self.level >= 4 => self.free_for_move(ask.product),
+            _ => self.free(ask.product, claims),
+        };
+        if let Some(parts) = chosen {
+            let is_allowed = self.is_allowed(parts, &self.by_features(usable, ask), claims);
+            return if is_allowed && count <= free {
+                Ok(parts.clone())
+            } else {
+                Err("invalid_placement")
+            };
+        }
         usable.sort_by_key(|it| !self.is_named(it, ask));
         if let Some(place) = usable.iter().position(|it| self.free_on(it, claims) >= count) {
             let whole = usable[place];
@@ -205,12 +254,8 @@ impl Model {
             usable.retain(|it| self.free_on(it, claims) > 0 && self.is_used_before(it, whole));
             usable.push(whole);
         }
-        let sets = self.by_features(usable).into_iter();
+        let sets = self.by_features(usable, ask).into_iter();
         let mut found = sets.map(|set| self.gather(set, count, claims));
-        let free = match from {
-            Some(_) if self.level >= 4 => self.free_for_move(ask.product),
-            _ => self.free(ask.product, claims),
-        };
         if let Some(parts) = found.find(|parts| total(parts) == count)
             && count <= free
         {
@@ -220,9 +265,11 @@ impl Model {
     }
 
     /// Returns, for each license, the licenses with the same features. One lease can span only
-    /// those.
-    fn by_features<'a>(&self, editions: Vec<&'a Edition>) -> Vec<Vec<&'a Edition>> {
-        let features = |it: &Edition| self.terms(it).features;
+    /// those. From level 7, a locked one also needs them to have the same vendor root.
+    fn by_features<'a>(&self, editions: Vec<&'a Edition>, ask: &Ask) -> Vec<Vec<&'a Edition>> {
+        let is_locked = self.level >= 7 && self.options(ask.id).lock.is_some();
+        let root = |it: &Edition| self.roots.get(&(it.id, it.serial)).filter(|_| is_locked);
+        let features = |it: &Edition| (self.terms(it).features, root(it));
         let like =
             |one| editions.iter().copied().filter(|it| features(it) == features(one)).collect();
         editions.iter().copied().map(like).collect()
@@ -238,27 +285,36 @@ impl Model {
         parts
     }
 
-    /// Returns the free seats that are held back for multi-seat waiters ahead of this request.
-    fn claims(&self, ask: &Ask) -> Parts {
-        let (mut claims, product) = (Parts::new(), ask.product);
+    /// Returns the multi-seat waiters ahead of this request that releases alone can satisfy.
+    fn claimants(&self, ask: &Ask) -> Vec<&Ask> {
+        let product = ask.product;
         let line = self.queue_of(product).into_iter().take_while(|id| *id != ask.id);
         let waiters = line.filter_map(|id| self.asked(id));
         // A new request of a program that survived a restore goes before all waiters.
         let is_first = self.options(ask.id).rank == Rank::Running && !self.queue.contains(&ask.id);
-        for waiter in waiters.filter(|waiter| !is_first && self.turn(waiter) <= self.turn(ask)) {
+        let ahead = waiters.filter(|waiter| !is_first && self.turn(waiter) <= self.turn(ask));
+        let may_claim = |waiter: &&Ask| {
             let (count, reserved) =
                 (self.extras(waiter.id).count, self.reserved_against(waiter, true));
             let away = self.leases(product).filter(|(known, seat)| {
                 known.extras.borrow.is_some() && Some(seat.deadline) >= waiter.wait_until
             });
             let away: u64 = away.map(|(known, _)| known.extras.count).sum();
-            if count > 1
-                && let Some(editions) = self.could_hold(waiter)
+            count > 1
+                && self.could_hold(waiter).is_some()
                 && count + reserved + away <= self.unexpired(product).map(|it| self.limit(it)).sum()
-            {
-                let seats = count.min(self.free(product, &claims).saturating_sub(reserved));
-                claims.extend(self.gather(editions, seats, &claims));
-            }
+        };
+        ahead.filter(may_claim).collect()
+    }
+
+    /// Returns the free seats that are held back for these waiters.
+    fn claims(&self, product: &str, waiters: &[&Ask]) -> Parts {
+        let mut claims = Parts::new();
+        for waiter in waiters {
+            let free =
+                self.free(product, &claims).saturating_sub(self.reserved_against(waiter, true));
+            let seats = self.extras(waiter.id).count.min(free);
+            claims.extend(self.gather(self.could_hold(waiter).unwrap(), seats, &claims));
         }
         claims
     }
@@ -274,7 +330,7 @@ impl Model {
             .filter(|it| !self.withholds(it.id, ask, self.options(ask.id)))
             .filter(|it| self.check_named_user(it, ask).is_ok())
             .filter(|it| self.suits(it, ask).is_ok() && self.allows_borrowing(it, ask));
-        let mut sets = self.by_features(suitable.collect()).into_iter();
+        let mut sets = self.by_features(suitable.collect(), ask).into_iter();
         sets.find(|set| self.extras(ask.id).count <= set.iter().map(|it| self.limit(it)).sum())
     }
 
@@ -282,7 +338,7 @@ impl Model {
         self.extras(ask.id).borrow <= self.sold(edition).borrow_max
     }
 
-    fn free_on(&self, edition: &Edition, claims: &Parts) -> u64 {
+    pub(super) fn free_on(&self, edition: &Edition, claims: &Parts) -> u64 {
         self.limit(edition)
             .saturating_sub(self.taken(edition.id, edition.product) + on(claims, edition.id))
     }

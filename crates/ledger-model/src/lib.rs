@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod choices;
 mod counts;
 mod date;
 mod devices;
@@ -25,6 +26,7 @@ mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use choices::{Choices, Placed};
 use counts::Parts;
 use date::Date;
 pub use devices::DeviceOrder;
@@ -122,6 +124,8 @@ pub struct Model {
     named_bits: BTreeMap<&'static str, u32>,
     /// The products for which a client library may be replacing a lost lease.
     lost: BTreeSet<&'static str>,
+    /// What the ledger has chosen in the current step, from level 7.
+    choices: Choices,
     /// Whether any lease has expired.
     has_expired: bool,
     level: u16,
@@ -170,6 +174,7 @@ impl Model {
             reviewed: BTreeMap::new(),
             named_bits: BTreeMap::new(),
             lost: BTreeSet::new(),
+            choices: Choices::default(),
             has_expired: false,
             level: 1,
             tokens: 0,
@@ -336,7 +341,7 @@ impl Model {
             }
             let before = self.get(id).unwrap().state.clone();
             self.get_mut(id).unwrap().state = RequestState::Open;
-            let moved = self.fit(&ask, &Vec::new(), Some(charged.id));
+            let moved = self.fit(&ask, &Vec::new(), Some((token, charged.id)));
             self.get_mut(id).unwrap().state = before;
             match moved {
                 Ok(parts) => seat.parts = parts,

@@ -1,4 +1,5 @@
-//! The order in which a product's licenses are used, and the feature bits that requests have named.
+//! The order in which a product's licenses are used below level 7, and the feature bits that
+//! requests have named.
 
 use super::{Edition, Id, Model, RequestState};
 
@@ -22,7 +23,7 @@ impl Model {
     /// Returns a product's licenses in the order in which their seats are used.
     pub(super) fn editions(&self, product: &str) -> Vec<&Edition> {
         let (mut left, mut ordered) = (self.by_expiry(product), Vec::new());
-        if self.level < 6 {
+        if self.level != 6 {
             return left;
         }
         while let Some(least) = left.iter().map(|it| self.scarcity(it)).min() {
@@ -44,7 +45,7 @@ impl Model {
     /// Returns whether a multi-seat request uses the seats of `earlier` first, to keep the scarcer
     /// seats of `edition` free.
     pub(super) fn is_used_before(&self, earlier: &Edition, edition: &Edition) -> bool {
-        self.level >= 6
+        self.level == 6
             && self.scarcity(earlier) < self.scarcity(edition)
             && !self.is_upgrade(edition, earlier)
     }

@@ -23,9 +23,17 @@ impl Model {
             .any(|other| self.admit_to(other, ask, None).is_ok())
     }
 
-    /// Chooses a license for one seat. If a lease moves, `leaves` is its current license.
-    pub(super) fn admit(&self, ask: &Ask, leaves: Option<u32>) -> Result<u32, &'static str> {
-        let is_candidate = |c: &&Edition| c.product == ask.product && leaves != Some(c.id);
+    /// Chooses a license for one seat. If a lease moves, `leaves` is its current license. If the
+    /// ledger has `chosen` one, only that is tried.
+    pub(super) fn admit(
+        &self,
+        ask: &Ask,
+        leaves: Option<u32>,
+        chosen: Option<u32>,
+    ) -> Result<u32, &'static str> {
+        let is_candidate = |c: &&Edition| {
+            c.product == ask.product && leaves != Some(c.id) && chosen.is_none_or(|id| id == c.id)
+        };
         let mut of_product: Vec<&Edition> =
             self.licenses.iter().map(|(c, _)| c).filter(is_candidate).collect();
         if of_product.is_empty() {

@@ -43,6 +43,8 @@ pub struct Options {
     pub is_start: bool,
     /// Set by the model: the requested product and count, if tokens pay for them.
     pub priced: Option<(&'static str, u64)>,
+    /// Set by the model: the feature bits of the grant.
+    pub granted_features: u32,
     /// Set by the model: whether the request arrived at level 5 or later.
     pub is_by_product: bool,
 }
@@ -201,6 +203,8 @@ impl Model {
         }
         parts.iter().for_each(|(license, _)| self.note_use(*license, &self.options(id).clone()));
         self.record_lease_duration(&ask);
+        self.get_mut(id).unwrap().options.granted_features =
+            self.terms(self.current(parts[0].0)).features;
         self.tokens += 1;
         self.granted += 1;
         let (token, at) = (self.tokens, self.clock);

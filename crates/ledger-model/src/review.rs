@@ -39,8 +39,9 @@ impl Model {
     /// change of a node or a share causes a review.
     pub fn raise_level(&mut self, level: u16) {
         let reaches_6 = self.level < 6 && level >= 6;
+        let reaches_7 = self.level < 7 && level >= 7;
         self.level = self.level.max(level);
-        if reaches_6 {
+        if reaches_6 || reaches_7 {
             self.reviewed.clear();
         }
         if reaches_6 && self.has_expired {

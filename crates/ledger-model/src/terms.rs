@@ -2,6 +2,7 @@
 //!
 //! The model assumes that:
 //! - a product with an overdraft or a linger time has one license, and its requests take one seat;
+//! - a product has at most one license for named users, and no machine is unused for a week;
 //! - no update changes the limit on a named user's machines;
 //! - no run lasts until emergency mode ends.
 
@@ -206,7 +207,9 @@ impl Model {
     }
 
     pub(super) fn lacks_features(&self, edition: &Edition, ask: &Ask) -> bool {
-        let needed = self.options(ask.id).features;
+        let options = self.options(ask.id);
+        let has_read = self.level >= 7 && options.features == 0;
+        let needed = if has_read { options.granted_features } else { options.features };
         self.terms(edition).features & needed != needed
     }
 

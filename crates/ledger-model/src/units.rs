@@ -80,7 +80,7 @@ impl Model {
         if self.denies(ask, &Options::default(), None) {
             return Said::Refused("policy_denied");
         }
-        let (mut spent, mut whys) = (Vec::new(), Vec::new());
+        let (wanted, mut left, mut spent, mut whys) = (units, Vec::new(), Vec::new(), Vec::new());
         for edition in editions {
             let Some(sold) = self.sold(edition).units else { continue };
             let is_own = self.may_use(ask.subject, edition);
@@ -89,7 +89,8 @@ impl Model {
             let serves = serves.and(if is_withheld { Err("withheld") } else { Ok(()) });
             whys.push(serves.err().unwrap_or("units_exhausted"));
             if serves.is_ok() {
-                let taken = units.min(sold.saturating_sub(on(&self.spent, edition.id)));
+                left.push((edition.id, sold.saturating_sub(on(&self.spent, edition.id))));
+                let taken = units.min(on(&left, edition.id));
                 spent.push((edition.id, taken));
                 units -= taken;
             }
@@ -97,6 +98,8 @@ impl Model {
         if units > 0 {
             return Said::Refused(first_of(&whys).unwrap_or("no_unit_counter"));
         }
+        let spent = if self.level >= 7 { self.chosen_units(wanted, &left) } else { Some(spent) };
+        let Some(spent) = spent else { return Said::Refused("invalid_placement") };
         self.spent.extend(spent);
         Said::Done
     }

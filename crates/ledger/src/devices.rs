@@ -32,11 +32,11 @@ pub use self::draws::StationDraw;
 pub use self::query::{Device, Stock};
 use self::store::Run;
 use crate::bound::check_table;
+use crate::choice::suits::keep_most_useful;
 use crate::command::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal, Refusal, Requester};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{DENIED_DEVICES_MAX, LINES_MAX};
 use crate::name::Subject;
-use crate::seats::placement::keep_most_useful;
 
 /// The device counter of one license. It is unrelated to the accounts of customers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

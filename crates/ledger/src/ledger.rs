@@ -127,6 +127,7 @@ impl Ledger {
         if self.level() >= Level::SIX {
             self.mark_unfrozen_queues(since, was_withheld, &mut entry);
         }
+        self.mark_forgotten_bits(since, &mut entry);
         self.serve_queues(&mut entry);
         let mut replies = Vec::with_capacity(batch.commands.len());
         for (position, command) in batch.commands.iter().enumerate() {

@@ -48,7 +48,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::SEVEN,
-        "a grant freeze that waits for the applications to reach the restored cluster, precedence for earlier programs for a day after a restore, and one log entry for an operator's change and its record",
+        "a grant freeze that waits for the applications to reach the restored cluster, precedence for earlier programs for a day after a restore, one log entry for an operator's change and its record, one order of licenses for grants, moves, borrows, reservations and units, running programs that keep their features, named users that pass to a successor license, and overdrafts and shortages by license",
     ),
 ];
 
@@ -287,10 +287,13 @@ impl Ledger {
             let awaited = queued.filter(|it| self.index.prices.by_product.contains_key(*it));
             awaited.for_each(|product| entry.rechecks.mark_all_waiters(product));
         }
+        self.change_rules_of_choice(level, entry);
         if level < Level::SIX && asked >= Level::SIX {
             self.begin_product_durations();
-            self.begin_scarcity_order(entry);
             self.reevaluate_policy(entry);
+        }
+        if level < Level::SEVEN {
+            self.state.licenses.iter().for_each(|(id, _)| self.note_own_overdraft(*id, entry));
         }
         self.record_level_change(
             &raise.by,

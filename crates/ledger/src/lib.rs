@@ -31,6 +31,7 @@
 mod accounts;
 mod auth;
 mod bound;
+mod choice;
 pub mod cluster;
 pub mod command;
 pub mod devices;

@@ -117,6 +117,14 @@ pub const NAMED_REMOVALS_MIN: u32 = 3;
 pub(crate) const DEVICE_CHANGES_MILLIS: u64 = 24 * 60 * 60 * 1_000;
 /// Additional changes in that window for each device after the first. Every user has one change.
 pub(crate) const DEVICE_CHANGES_PER_DEVICE: u32 = 10;
+/// How long a named user's machine must be unused to give way before all others, in milliseconds.
+pub(crate) const DEVICE_UNUSED_MILLIS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// How long the named users of an ended license wait for a successor, in milliseconds.
+pub(crate) const SUCCESSION_MILLIS: u64 = 90 * 24 * 60 * 60 * 1_000;
+/// The days for which a feature bit stays scarce after the day of its last request.
+pub(crate) const SCARCE_DAYS: u64 = 90;
+/// The most licenses that the record of a denial lists.
+pub(crate) const UNSERVED_LICENSES_MAX: usize = 32;
 /// Ids on the deny lists of all products.
 pub const DENIED_DEVICES_MAX: u64 = 100_000;
 /// Pairs of a product and an application that may license its devices.

@@ -18,7 +18,7 @@ mod totals;
 pub use access::{Access, Outcome, accesses};
 pub use history::{Extent, History, Lease, Period, decode};
 pub use query::{Months, Query, user_name};
-pub use report::{Cell, Consumer, Point, Product, Report};
+pub use report::{Cell, Consumer, LicenseUse, Point, Product, Report};
 pub use table::{Table, View, WEEKDAYS};
 pub use tally::denials::is_fallback;
 pub use tally::{Groups, report};

@@ -22,6 +22,8 @@ pub struct Report {
     pub step_ms: u64,
     /// By name.
     pub products: Vec<Product>,
+    /// One row for each license that was valid or used in the period, by product and id.
+    pub licenses: Vec<LicenseUse>,
     /// One row for each product and user, most hours first.
     pub users: Vec<Consumer>,
     /// The same for the groups of the site policy.
@@ -118,6 +120,34 @@ pub struct Product {
     pub heat_map: [[Cell; 24]; 7],
     /// Seats in use over time. Steps in which the cluster did not run are left out.
     pub timeline: Vec<Point>,
+}
+
+/// One license's use, in tokens if it is a token pool's. The figures are those of [`Product`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[expect(missing_docs, reason = "`Product` describes the fields of the same names")]
+pub struct LicenseUse {
+    pub product: String,
+    /// Its id.
+    pub license: String,
+    /// Its feature bits.
+    pub feature_map: u32,
+    /// Its seats when it was last valid in the period; `None` if unlimited.
+    pub capacity: Option<u64>,
+    /// Whether it was no longer valid at the end of the period.
+    pub ended: bool,
+    pub granted: u64,
+    pub peak_seats: u64,
+    pub seat_hours: f64,
+    pub seats_p95: u64,
+    pub seats_p99: u64,
+    pub peak_demand: u64,
+    /// By how many seats `seats_p99` exceeds `capacity`.
+    pub seats_short: u64,
+    /// Those of the requests for which it was the plainest suitable license.
+    pub true_denials: u64,
+    pub units: u64,
+    pub overdraft_peak: u64,
+    pub overdraft_hours: f64,
 }
 
 /// Seats in use in one hour of the week.

@@ -151,7 +151,9 @@ pub(crate) fn label(reason: Reason, detail: Option<&Detail>) -> &str {
     }
 }
 
-/// Whether more seats would have prevented a denial with this reason.
+/// Whether more seats would have prevented a denial with this reason. From feature level 7, the
+/// history says so itself.
 pub(crate) fn is_shortage(reason: &str) -> bool {
-    matches!(reason, "no_seat_free" | "waited_in_vain" | "queue_full" | "seats_reserved")
+    ["no_seat_free", "count_too_high", "waited_in_vain", "queue_full", "seats_reserved"]
+        .contains(&reason)
 }

@@ -16,6 +16,8 @@ pub const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"
 pub enum View {
     /// Each product.
     Product,
+    /// Each license.
+    License,
     /// Each product and user.
     User,
     /// Each product and group.
@@ -42,6 +44,7 @@ impl FromStr for View {
     fn from_str(name: &str) -> Result<Self, String> {
         Ok(match name.to_ascii_lowercase().trim_end_matches('s') {
             "product" => Self::Product,
+            "license" => Self::License,
             "user" => Self::User,
             "group" => Self::Group,
             "denial" => Self::Denial,
@@ -53,7 +56,7 @@ impl FromStr for View {
             "token" => Self::Token,
             _ => {
                 return Err(
-                    "choose product, user, group, project, machine, month, token, denial, hour or time"
+                    "choose product, license, user, group, project, machine, month, token, denial, hour or time"
                         .to_owned(),
                 );
             }
@@ -90,6 +93,10 @@ impl Report {
                 longest_wait_ms gave_up borrowed units overdraft_peak overdraft_hours
                 emergency_grants emergency_hours peak lease_hours renewed_late expired revoked
                 idle_hours idle_share reclaimed),
+            View::License => fields!(self.licenses,
+                product license feature_map capacity ended granted peak_seats seat_hours seats_p95
+                seats_p99 peak_demand seats_short true_denials units overdraft_peak
+                overdraft_hours),
             View::User => consumers("user", &self.users),
             View::Group => consumers("group", &self.groups),
             View::Project => consumers("project", &self.projects),
@@ -190,17 +197,17 @@ trait Field {
     fn text(&self) -> String;
 }
 
-impl Field for String {
-    fn text(&self) -> String {
-        self.clone()
-    }
+macro_rules! displayed_fields {
+    ($($type:ty),*) => {$(
+        impl Field for $type {
+            fn text(&self) -> String {
+                self.to_string()
+            }
+        }
+    )*};
 }
 
-impl Field for u64 {
-    fn text(&self) -> String {
-        self.to_string()
-    }
-}
+displayed_fields!(String, u32, u64, bool);
 
 impl Field for f64 {
     fn text(&self) -> String {

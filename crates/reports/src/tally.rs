@@ -6,12 +6,14 @@ mod demand;
 pub(crate) mod denials;
 mod gauge;
 mod idle;
+mod license;
 mod pool;
 mod tokens;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use ::license::product::{LicenseId, ProductName};
 use common::dates::show_date;
 use common::failure::Failure;
 use jiff::Timestamp;
@@ -22,14 +24,14 @@ use ledger::time::ClusterTime;
 use ledger::usage::detail::Detail;
 use ledger::usage::{Fact, Held};
 use ledger::view::Payment;
-use license::product::{LicenseId, ProductName};
 
 use self::accounts::{Accounts, Kind, NONE, OTHERS, ROWS_MAX};
 use self::chart::{Calendar, Slot};
 use self::denials::Denials;
 use self::gauge::{Charge, Clock, add, hours};
 use self::idle::{Idleness, Span};
-use self::pool::{License, Pool};
+use self::license::License;
+use self::pool::Pool;
 use self::tokens::Prices;
 use crate::history::{History, Lease, Period};
 use crate::query::{Query, user_name};
@@ -145,10 +147,20 @@ impl Reader for Tally<'_> {
         self.clock.within = at.within;
         self.clock.steps += u64::from(at.within);
         self.expire_denials(Some(at.time));
-        let project = self.units_project.take();
+        let (project, unserved) = (self.units_project.take(), self.denials.unserved.take());
         self.settle_prices(detail);
         match (fact, detail) {
+            (Some(fact @ (Fact::Denied(_) | Fact::GaveUp { .. })), _) if at.within => {
+                self.deny(at, fact, detail, unserved);
+            }
             (Some(fact), _) => self.fact(at, fact, detail),
+            (_, Some(Detail::Unserved { licenses, lacks_seats })) => {
+                self.denials.unserved = Some((licenses.clone(), *lacks_seats));
+            }
+            (_, Some(Detail::OwnOverdraft { .. })) if self.clock.own_overdrafts_since.is_none() => {
+                self.clock.own_overdrafts_since = Some(self.clock.steps);
+                self.pools.values_mut().for_each(|pool| pool.measure_excess(self.clock));
+            }
             (_, Some(Detail::UnitsProject { project, .. })) => {
                 self.units_project = Some(project.clone())
             }
@@ -282,7 +294,6 @@ impl<'a> Tally<'a> {
             Fact::RenewedLate { seat, .. } if at.within => {
                 self.count(seat.token, |it| it.renewed_late += 1);
             }
-            Fact::Denied(_) | Fact::GaveUp { .. } if at.within => self.deny(at, fact, detail),
             _ => {}
         }
     }
@@ -290,17 +301,14 @@ impl<'a> Tally<'a> {
     fn grant(&mut self, at: Moment, lease: &Lease, waited_ms: Option<u64>, was_counted: bool) {
         let Some(pool) = self.pools.get(&lease.seat.product) else { return };
         let before = pool.seats.value;
-        let ahead = waited_ms.map_or(before, |waited| pool.demand.ahead(at.time, waited));
-        let Some(accounts) = self.hold(at, lease).map(|live| live.accounts.clone()) else { return };
+        let Some(live) = self.hold(at, lease) else { return };
+        let licenses = Vec::from_iter(live.charges.iter().map(|it| it.license));
+        let accounts = live.accounts.clone();
         let pool = self.pools.entry(lease.seat.product.clone()).or_default();
         let (taken, waited) = (pool.seats.value - before, u64::from(waited_ms.is_some()));
-        pool.demand.dequeued += taken * waited;
-        pool.demand.note_use(at.time, pool.seats.value);
+        pool.note_grant((at.time, waited_ms), (&licenses, taken), at.within && !was_counted);
         if !at.within {
             return;
-        }
-        if !was_counted {
-            pool.demand.request(ahead + taken);
         }
         add(&mut pool.wait_ms, waited_ms.unwrap_or(0));
         if let Some(License { share, .. }) = pool.licenses.get_mut(&lease.seat.license) {
@@ -372,8 +380,7 @@ impl<'a> Tally<'a> {
 
     fn apply(&mut self, at: Moment, Live { product, charges, accounts, .. }: &Live, sign: i64) {
         let Some(pool) = self.pools.get_mut(product) else { return };
-        pool.apply(charges, sign, self.clock);
-        pool.demand.note_use(at.time, pool.seats.value);
+        pool.apply(charges, sign, at.time, self.clock);
         accounts.iter().for_each(|row| self.accounts.rows[*row].apply(charges, sign, self.clock));
     }
 
@@ -484,6 +491,8 @@ impl<'a> Tally<'a> {
             self.end_idle(token, ClusterTime(u64::MAX));
         }
         let (notes, now, zone) = (self.notes(coverage), self.clock, self.query.zone);
+        let rows = self.pools.iter().flat_map(|(name, pool)| pool.license_rows(name.as_str(), now));
+        let licenses = rows.collect();
         let listed = self.pools.into_iter().filter(|(_, pool)| pool.is_listed);
         let products =
             listed.map(|(name, pool)| Product { product: name.to_string(), ..pool.finish(now) });
@@ -496,6 +505,7 @@ impl<'a> Tally<'a> {
             time_zone: zone.iana_name().map_or_else(offset, str::to_owned),
             step_ms: self.calendar.grid.step.unsigned_abs(),
             products: products.collect(),
+            licenses,
             users: self.accounts.finish(Kind::User, now),
             groups: self.accounts.finish(Kind::Group, now),
             projects: self.accounts.finish(Kind::Project, now),
@@ -526,6 +536,11 @@ impl<'a> Tally<'a> {
             notes.push(format!(
                 "Denied requests that could not be attributed to a product: {count}."
             ));
+        }
+        if self.denials.lack_licenses {
+            notes.push(
+                "Denials below feature level 7 are missing from the figures by license.".into(),
+            );
         }
         if self.denials.overflowed {
             notes.push("There were too many denials to follow each for the whole window.".into());

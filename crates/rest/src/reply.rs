@@ -209,6 +209,9 @@ pub struct Product {
     pub version: Option<String>,
     /// What the product's licenses enable.
     pub features: Features,
+    /// The feature bits that programs ask for, and that only some licenses have. Requests that do
+    /// not need them get those licenses last.
+    pub scarce_features: u32,
     /// Units sold; null without a unit counter.
     pub units_total: Option<u64>,
     /// Units not yet consumed; null without a unit counter.
@@ -255,6 +258,7 @@ impl From<Vec<v2::Product>> for Products {
             usage_period: product.usage_period_ms.map(Duration::from_millis).map(Seconds),
             version: Some(product.version).filter(|version| !version.is_empty()),
             features: Features { map: product.feature_map, text: product.feature_text },
+            scarce_features: product.scarce_features,
             units_total: product.units_total,
             units_left: product.units_left,
             overdraft: product.overdraft,

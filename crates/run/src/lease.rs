@@ -67,7 +67,10 @@ impl<'a> Lease<'a> {
         unit: &'a Unit,
         seats: Vec<Seat>,
     ) -> Self {
-        let wish = run.wish.settled_on(&seats[0].grant().product);
+        let mut wish = run.wish.settled_on(&seats[0].grant().product);
+        // A job that named no features goes on with those that it has read.
+        let read = seats.iter().filter(|_| wish.features == 0).map(|it| it.grant().clone());
+        wish.read = Some(read.collect());
         Self {
             run,
             connection,
@@ -249,9 +252,7 @@ impl<'a> Lease<'a> {
         if cause == Cause::Idle {
             return self.take(cause, waiting).await;
         }
-        // A job that named no features goes on with those that it has read.
-        let keeps_features = cause != Cause::Suspend && self.wish.features == 0;
-        if !keeps_features {
+        if self.wish.features != 0 {
             self.seats.iter().for_each(Seat::accept_other_features);
         }
         if self.recovers(waiting).await {
@@ -264,9 +265,6 @@ impl<'a> Lease<'a> {
         // A restore gives no precedence to a job whose seat the operator has revoked.
         let tokens = self.seats.iter().filter(|_| !was_revoked).map(|it| it.current_grant().token);
         self.wish.former_token = tokens.filter(|token| *token > 0).min().unwrap_or(0);
-        let read: Vec<_> =
-            self.seats.iter().filter(|_| keeps_features).map(|it| it.grant().clone()).collect();
-        self.wish.in_use = read.iter().map(|it| (it.product.clone(), it.feature_map)).collect();
         // A pause that is short by its options still gets to ask once.
         waiting.stop_counting(STOP_MAX + SETTLE_MAX + RETRY_INTERVAL);
         self.give_up(until_stopped(job).await).await;
@@ -274,23 +272,7 @@ impl<'a> Lease<'a> {
             // The operator meant the seat for somebody else.
             sleep(RETRY_INTERVAL).await;
         }
-        loop {
-            self.take(cause, waiting).await?;
-            let is_kept = |(old, new): (&Grant, &Seat)| {
-                old.feature_text.is_empty() || old.feature_text == new.grant().feature_text
-            };
-            if read.iter().zip(&self.seats).all(is_kept) {
-                return Ok(());
-            }
-            let reason = Reason::FeatureMissing.as_str();
-            waiting.failed(
-                Failure::refused(reason, "no free seat has the job's features"),
-                Verdict::Lapse,
-            );
-            waiting.note_freeze(false);
-            self.give_up(true).await;
-            sleep(RETRY_INTERVAL).await;
-        }
+        self.take(cause, waiting).await
     }
 
     /// Whether the present seats become usable again. Cluster time stops during an outage, so their
@@ -340,8 +322,24 @@ impl<'a> Lease<'a> {
         // After a restore, an idle job has no claim to go before new ones.
         wish.waiting = (cause != Cause::Idle).then(|| Arc::clone(waiting));
         wish.outlasts = Some(if cause == Cause::Suspend { Verdict::End } else { Verdict::Lapse });
-        self.seats = request::take(connection, console, &wish, &holder, &name, pending()).await?;
-        Ok(())
+        loop {
+            self.seats =
+                request::take(connection, console, &wish, &holder, &name, pending()).await?;
+            let is_kept = |(old, new): (&Grant, &Seat)| {
+                old.feature_text.is_empty() || old.feature_text == new.grant().feature_text
+            };
+            if wish.read.iter().flatten().zip(&self.seats).all(is_kept) {
+                return Ok(());
+            }
+            let reason = Reason::FeatureMissing.as_str();
+            waiting.failed(
+                Failure::refused(reason, "no free seat has the job's features"),
+                Verdict::Lapse,
+            );
+            waiting.note_freeze(false);
+            self.give_up(true).await;
+            sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Releases the seats, or withdraws the request of a paused job.

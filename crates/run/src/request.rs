@@ -1,6 +1,5 @@
 //! A request for seats: its options, and sending it. `trine acquire` and `trine why` use it too.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -71,9 +70,9 @@ pub struct Wish {
     /// The vendor roots that the seats must be proved under.
     #[command(flatten)]
     pub pinned: Pinned,
-    /// Further feature bits that a running job needs, by product.
+    /// For a running job: the grants whose features it has read, and needs again.
     #[arg(skip)]
-    pub(crate) in_use: BTreeMap<String, u32>,
+    pub(crate) read: Option<Vec<trine_client::Grant>>,
     /// The gravest failure that the wait outlasts, instead of only outages.
     #[arg(skip)]
     pub(crate) outlasts: Option<Verdict>,
@@ -95,7 +94,9 @@ impl Wish {
 
     /// The count, version and feature bits that a product needs.
     pub fn needs(&self, product: &Product) -> (u32, String, u32) {
-        let in_use = self.in_use.get(&product.name.to_ascii_lowercase()).unwrap_or(&0);
+        let read =
+            self.read.iter().flatten().find(|it| it.product.eq_ignore_ascii_case(&product.name));
+        let in_use = read.map_or(0, |it| it.feature_map);
         let version = product.version.clone().or(self.version.clone());
         (product.count.unwrap_or(self.count), version.unwrap_or_default(), self.features | in_use)
     }
@@ -199,6 +200,9 @@ async fn request(
         .wait(wish.wait.unwrap_or_default())
         .on_place(move |place| show_place(console, place));
     request = wish.alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
+    if wish.read.is_some() {
+        request = request.replacing();
+    }
     if let Some(waiting) = wish.waiting.clone() {
         request = request.paused(wish.former_token, move |is_frozen| waiting.queued(is_frozen));
     }

@@ -175,6 +175,7 @@ fn message(name: &ProductName, product: ProductView) -> v2::Product {
         version: product.version_max.map(|version| version.to_string()).unwrap_or_default(),
         feature_map: product.feature.map,
         feature_text: product.feature.text,
+        scarce_features: product.scarce_bits,
         units_total: product.units_total,
         units_left: product.units_left,
         overdraft: product.overdraft,

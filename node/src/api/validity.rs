@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use ledger::Ledger;
+use ledger::name::Name;
 use ledger::view::Entitlement;
 use license::product::{LicenseId, ProductName, WallTime};
 use license::succession::{Held, Succession};
@@ -24,7 +25,11 @@ impl Reader {
         let license = ledger.entitlement(id)?;
         let (date, current) = (ledger.date_of(id.firm), current(ledger, &license));
         let pending = pending(ledger, &license);
+        let without_place = ledger.users_without_place(id);
         Some(Validity {
+            units_unused: license.model.units.unwrap_or(0).saturating_sub(license.units_used),
+            users_without_place: without_place.len() as u32,
+            first_users_without_place: without_place.iter().take(20).map(Name::to_string).collect(),
             license: id.to_string(),
             product: license.terms.pool().to_string(),
             date_ms: date.map(|date| date.0),

@@ -135,7 +135,7 @@ impl Cluster {
                 AcquireOption::Paused => options.rank = Rank::Paused,
                 AcquireOption::FormerToken(token) => options.former_token = Some(token.0),
                 AcquireOption::Start => options.is_start = true,
-                AcquireOption::Project(_) => {}
+                AcquireOption::Project(_) | AcquireOption::Replaces(_) => {}
                 // Only the simulator's real host sends a host fingerprint, always with one name.
                 AcquireOption::Machine(_) => {}
                 other => return Err(format!("the model has no option {other:?}")),

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use ledger::command::{Batch, Command, LeaseId, Outcome, Refusal, Standing};
-use ledger::{Applied, Event};
+use ledger::{Applied, Event, Ledger};
 use paper::{Id, Said, Stands};
 
+use super::choices::choices;
 use super::cluster::Cluster;
 use crate::invariants::CheckResult;
 
@@ -30,6 +31,8 @@ pub(super) struct ModelReply {
 #[derive(Default)]
 pub(super) struct Replayer {
     cluster: Option<Cluster>,
+    /// A real ledger, whose choices of licenses the model checks.
+    ledger: Ledger,
     /// The log index of the last batch applied.
     index: u64,
     replies: Vec<ModelReply>,
@@ -86,10 +89,17 @@ impl Replayer {
         if stamp.term != term {
             return Ok(());
         }
+        let applied = self.ledger.apply(index, term, batch);
+        // A license is installed in an earlier entry than its first grant.
+        let licenses = self.cluster.as_ref().map_or(&[][..], |it| &it.licenses);
+        let number = |id| licenses.iter().position(|it| *it == id).unwrap_or(0) as u32;
+        let mut choices = choices(&applied, number).into_iter();
+        let at_first = choices.next().unwrap_or_default();
         if let Some(cluster) = &mut self.cluster {
+            cluster.model.observe(at_first);
             cluster.model.begin(stamp.time.0, term, stamp.withheld);
         }
-        for command in &batch.commands {
+        for (command, choices) in batch.commands.iter().zip(choices) {
             let mut answer = None;
             match (command, &mut self.cluster) {
                 (Command::Genesis(genesis), None) => {
@@ -98,6 +108,7 @@ impl Replayer {
                     self.cluster = Some(cluster);
                 }
                 (_, Some(cluster)) => {
+                    cluster.model.observe(choices);
                     answer = cluster.apply(command)?;
                     let call = lease_call(command).zip(answer.clone());
                     self.replies.extend(call.map(|((op, lease, to), what)| ModelReply {

@@ -2,11 +2,13 @@
 
 use admin::connection::Connection;
 use clap::{Args, Subcommand};
+use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
+use license::product::WallTime;
 use serde_json::json;
 use trine_client::Reason;
-use wire::v2::LicenseTerms;
+use wire::v2::{LicenseTerms, NamedUser};
 
 use super::{Call, select};
 
@@ -26,7 +28,7 @@ pub(super) struct Users {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List the named users and their machines
+    /// List the named users, their machines and their last use
     #[command(after_help = "Examples:\n  trine license users list cad-pro")]
     List {
         /// License id (FIRM:PRODUCT:TMR) or product name
@@ -59,18 +61,23 @@ impl Users {
         let (Action::List { license }
         | Action::Add { license, .. }
         | Action::Remove { license, .. }) = &self.action;
-        let terms =
-            select::license(connection, license, |terms| terms.named_users.is_some()).await?;
-        let Some(limit) = terms.named_users else {
+        let mut found =
+            select::licenses(connection, license, |terms| terms.named_users.is_some()).await?;
+        if found.iter().any(|terms| terms.named_users.is_none()) {
             let message = format!("{license} is not licensed to named users");
             return Err(Failure::refused(Reason::NamedUserRefused.as_str(), message)
                 .next("`trine license list` shows each license's terms"));
-        };
-        match self.action {
-            Action::List { .. } => list(call, connection, &terms, limit).await?,
-            Action::Add { users, .. } => add(call, connection, &terms.license, &users).await?,
+        }
+        if !matches!(self.action, Action::List { .. }) && found.iter().any(|it| !it.expired) {
+            found.retain(|it| !it.expired);
+        }
+        match &self.action {
+            Action::List { .. } => list(call, connection, &found).await?,
+            Action::Add { users, .. } => {
+                add(call, connection, &select::only(license, found)?.license, users).await?
+            }
             Action::Remove { user, yes, .. } => {
-                remove(call, connection, &terms.license, &user, yes).await?
+                remove(call, connection, &select::only(license, found)?.license, user, *yes).await?
             }
         }
         Ok(Exit::Done)
@@ -80,27 +87,44 @@ impl Users {
 async fn list(
     call: &Call,
     connection: &Connection,
-    terms: &LicenseTerms,
-    limit: u32,
+    licenses: &[LicenseTerms],
 ) -> Result<(), Failure> {
-    let LicenseTerms { license, product, devices_per_user, .. } = terms;
-    let users = connection.operator().list_named_users(license).await;
-    let users = users.map_err(|error| connection.unread(&error))?;
-    let rows = users.iter().map(|named| json!({ "user": named.user, "machines": named.machines }));
+    let mut lists = Vec::new();
+    for terms in licenses {
+        let users = connection.operator().list_named_users(&terms.license).await;
+        lists.push((terms, users.map_err(|error| connection.unread(&error))?));
+    }
+    let last_use = |named: &NamedUser| named.last_use_ms.map(|date| show_date(WallTime(date)));
+    let rows = lists.iter().flat_map(|(terms, users)| {
+        users.iter().map(|named| {
+            let (license, NamedUser { user, machines, .. }) = (&terms.license, named);
+            json!({ "user": user, "machines": machines, "license": license, "last_use": last_use(named) })
+        })
+    });
+    let only = licenses.first().filter(|_| licenses.len() == 1);
+    let in_force = licenses.iter().filter(|it| only.is_some() || !it.expired);
     let listed = json!({
-        "license": license,
-        "limit": limit,
-        "devices_per_user": devices_per_user,
+        "license": only.map(|it| &it.license),
+        "limit": in_force.filter_map(|it| it.named_users).sum::<u32>(),
+        "devices_per_user": only.map(|it| it.devices_per_user),
         "users": rows.collect::<Vec<_>>(),
     });
     call.console.result(&listed, |page| {
-        page.line(format_args!("{product} ({license}): {} of {limit} named users", users.len()));
-        if !users.is_empty() {
+        for (terms, users) in &lists {
+            let LicenseTerms { license, product, devices_per_user, .. } = terms;
+            let (assigned, limit) = (users.len(), terms.named_users());
+            let ended = if terms.expired { "; it has ended" } else { "" };
+            page.line(format_args!(
+                "{product} ({license}): {assigned} of {limit} named users{ended}"
+            ));
             let rows = users.iter().map(|named| {
                 let devices = format!("{} of {devices_per_user}", named.machines.len());
-                vec![named.user.clone(), devices, named.machines.join(", ")]
+                let last_use = last_use(named).unwrap_or_default();
+                vec![named.user.clone(), devices, named.machines.join(", "), last_use]
             });
-            page.table(&["user", "devices", "machines"], rows);
+            if !users.is_empty() {
+                page.table(&["user", "devices", "machines", "last use"], rows);
+            }
         }
     })
 }

@@ -9,7 +9,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use jiff::tz::TimeZone;
 use license::product::WallTime;
-use reports::{Product, Query, Report, View, WEEKDAYS};
+use reports::{LicenseUse, Product, Query, Report, View, WEEKDAYS};
 use serde::Serialize;
 
 use super::List;
@@ -96,7 +96,8 @@ fn show(report: &Report, view: Option<View>, page: &mut Page) {
         ));
     }
     match view {
-        View::Product => show_seats(&report.products, page),
+        View::Product => show_seats(report, page),
+        View::License => show_licenses(&report.licenses, page),
         View::Hour => report.products.iter().for_each(|it| show_week(it, &report.time_zone, page)),
         View::Group if report.groups.is_empty() => {
             page.line("No use by a group. Groups come from the cluster: see `trine policy show`.");
@@ -136,7 +137,39 @@ fn show_leases(products: &[Product], page: &mut Page) {
     table(page, products, columns);
 }
 
-fn show_seats(products: &[Product], page: &mut Page) {
+fn show_licenses(licenses: &[LicenseUse], page: &mut Page) {
+    let row = |it: &LicenseUse| {
+        let seats = it.capacity.map_or("unlimited".to_owned(), |seats| seats.to_string());
+        vec![
+            cell(&it.product),
+            cell(&it.license),
+            cell(format!("{:#x}", it.feature_map)),
+            cell(if it.ended { format!("{seats}, ended") } else { seats }),
+            cell(it.peak_seats),
+            hours(it.seat_hours),
+            cell(it.seats_p99),
+            alarm(it.seats_short),
+            alarm(it.true_denials),
+            hours(it.overdraft_hours),
+        ]
+    };
+    let columns = [
+        "product",
+        "license",
+        "features",
+        "capacity",
+        "peak",
+        "seat hours",
+        "for 99%",
+        "short",
+        "true denials",
+        "overdraft hours",
+    ];
+    page.table(&columns, licenses.iter().map(row));
+}
+
+fn show_seats(report: &Report, page: &mut Page) {
+    let products = &report.products[..];
     let columns: &[Column] = &[
         ("capacity", |it| it.capacity.map_or(cell("unlimited"), cell)),
         ("peak", |it| cell(it.peak_seats)),
@@ -149,6 +182,12 @@ fn show_seats(products: &[Product], page: &mut Page) {
         ("mean wait", |it| cell(show_millis(it.mean_wait_ms))),
     ];
     table(page, products, columns);
+    for it in report.licenses.iter().filter(|it| it.seats_short > 0 && !it.ended) {
+        let LicenseUse { license, product, seats_short, .. } = it;
+        page.line(format_args!(
+            "License {license} of {product} is {seats_short} short; see --by license."
+        ));
+    }
     for pool in BTreeSet::from_iter(products.iter().flat_map(|it| &it.pools)) {
         page.line(format_args!(
             "The products that {pool} pays for share its tokens. Its row shows whether they were enough."

@@ -178,6 +178,10 @@ impl State {
             );
             return Err(vec![Failure::new(Outcome::NotDone, Reason::LevelTooLow, message)]);
         }
+        sort_by_key(&mut serving, |(index, terms, ..)| {
+            let entry = &self.entries[*index];
+            (terms.model().trial, entry.is_unused(terms), entry.end_ms(terms).unwrap_or(u64::MAX))
+        });
         let mut uncharged = units;
         for (index, terms, date_ms, left) in serving {
             let (entry, part) = (&mut self.entries[index], left.min(uncharged));

@@ -166,6 +166,9 @@ fn describe(path: &Path, state: &State, now_ms: u64, used: impl Fn(&Entry) -> u3
             true => UNIX_EPOCH.checked_add(Duration::from_millis(date_ms)),
             false => time(date_ms),
         };
+        let has_ended = problem.as_ref().is_some_and(|it| {
+            matches!(it.reason, Reason::LicenseExpired | Reason::UsagePeriodOver)
+        });
         Some(License {
             product: entry.product.clone(),
             license: entry.license.to_string(),
@@ -177,7 +180,7 @@ fn describe(path: &Path, state: &State, now_ms: u64, used: impl Fn(&Entry) -> u3
                 .filter(|_| entry.is_in_emergency(&terms, now_ms)),
             emergencies_left: terms.model().emergencies.saturating_sub(entry.emergency.starts),
             seats_used: used(entry),
-            units_left: entry.units_left(&terms),
+            units_left: entry.units_left(&terms).map(|left| if has_ended { 0 } else { left }),
             end: entry.end_ms(&terms).and_then(limit),
             contact_due: entry.contact_due_ms(&terms).and_then(limit),
             trial: terms.model().trial,

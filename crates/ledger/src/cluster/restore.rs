@@ -223,7 +223,7 @@ impl Ledger {
         reset_share_proofs(&mut state);
         self.index = Index::of(&state);
         self.state = state;
-        self.note_lost_leases();
+        self.note_loss(None);
     }
 
     fn require_unformed(&self) -> Result<(), RestoreRefusal> {

@@ -64,6 +64,9 @@ pub enum AcquireOption {
     /// The caller is starting a program. If the freeze lasts only to let earlier programs return,
     /// the request is queued until it ends, even beyond its wait (level 7). A retry may change it.
     Start,
+    /// Whether the request replaces a lease. It then names the features of that lease, which makes
+    /// none of them scarce (level 7). A retry may change it.
+    Replaces(bool),
 }
 
 /// The user and machine behind a request, as the node that received it determined them.
@@ -119,14 +122,16 @@ impl AcquireOption {
             Self::Paused => (11, Level::SIX),
             Self::FormerToken(_) => (12, Level::SEVEN),
             Self::Start => (13, Level::SEVEN),
+            Self::Replaces(_) => (14, Level::SEVEN),
         }
     }
 
-    /// Returns whether the option only concerns a restore, and the cluster's `level` lacks it. The
-    /// request is then valid without it.
+    /// Returns whether the cluster's `level` lacks the option, and the request is valid without it.
     pub fn is_ignored_at(&self, level: Level) -> bool {
-        matches!(self, Self::Reclaim | Self::Paused | Self::FormerToken(_) | Self::Start)
-            && level < self.kind().1
+        matches!(
+            self,
+            Self::Reclaim | Self::Paused | Self::FormerToken(_) | Self::Start | Self::Replaces(_)
+        ) && level < self.kind().1
     }
 }
 

@@ -171,6 +171,8 @@ pub enum RuleRefusal {
         Span(*wait_ms)
     )]
     TooManyDeviceChanges { license: LicenseId, user: Name, limit: u32, wait_ms: u64 },
+    #[error("{user} is a named user of license {license}, and takes no second name while it suits")]
+    HasName { license: LicenseId, user: Name },
 }
 
 impl RuleRefusal {
@@ -183,7 +185,7 @@ impl RuleRefusal {
             Self::UnitsExhausted { .. } => "UNITS_EXHAUSTED",
             Self::NoUnitCounter { .. } => "NO_UNIT_COUNTER",
             Self::IdentityRequired { .. } => "IDENTITY_REQUIRED",
-            Self::NamedUsersFull { .. } => "NAMED_USERS_FULL",
+            Self::NamedUsersFull { .. } | Self::HasName { .. } => "NAMED_USERS_FULL",
             Self::TooManyDevices { .. } => "TOO_MANY_DEVICES",
             Self::NoNamedUsers { .. } | Self::TooManyRemovals { .. } => "NAMED_USER_REFUSED",
             Self::UsagePeriodOver { .. } => "USAGE_PERIOD_OVER",
@@ -219,6 +221,7 @@ impl RuleRefusal {
             Self::NotOneUser { .. }
             | Self::DevicesInUse { .. }
             | Self::TooManyDeviceChanges { .. } => Level::SIX,
+            Self::HasName { .. } => Level::SEVEN,
             _ => Level::TWO,
         }
     }

@@ -4,6 +4,8 @@
 //! machines, which are called the user's *devices*.
 
 mod devices;
+mod last_use;
+mod succession;
 
 use std::collections::BTreeSet;
 
@@ -13,6 +15,8 @@ use license::terms::Terms;
 use serde::{Deserialize, Serialize};
 
 use self::devices::{Change, Devices};
+pub(crate) use self::last_use::LastUse;
+pub(crate) use self::succession::Succession;
 use crate::command::{NamedUser, Refusal, Requester, Revoke, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
@@ -86,9 +90,18 @@ impl Ledger {
         self.state.tagged.named.get(&(license, user.clone()))
     }
 
+    pub(crate) fn has_named_users(&self, license: LicenseId) -> bool {
+        self.named_limits(license).is_some()
+    }
+
+    /// Returns whether the user with this normalized name is a named user of the license.
+    pub(crate) fn has_name(&self, license: LicenseId, user: &Name) -> bool {
+        self.assigned(license) > 0 && self.assignment(license, user).is_some()
+    }
+
     /// Returns whether the requester's user is a named user of the license.
     pub(crate) fn is_named(&self, license: LicenseId, requester: &Requester) -> bool {
-        let is_assigned = |user| self.assignment(license, &self.normalized_user(user)).is_some();
+        let is_assigned = |user| self.has_name(license, &self.normalized_user(user));
         self.assigned(license) > 0 && requester.user.as_ref().is_some_and(is_assigned)
     }
 
@@ -156,16 +169,17 @@ impl Ledger {
             Some(counted) if counted.is_container => containers(),
             counted => counted.map_or(machine, |it| &it.machine).clone(),
         };
-        let is_new =
-            known.assigned_machine(machine, counted).is_none() && !known.machines.contains(&device);
+        let assigned = known.assigned_machine(machine, counted).cloned();
+        let is_new = assigned.is_none() && !known.machines.contains(&device);
         if let Ok(Some(Change { idle, changes })) = known.admit(machine, counted) {
             let (key, tables) = ((license, user.clone()), &mut self.state.tagged);
             tables.named.update(&key, |it| it.machines.retain(|known| !idle.contains(known)));
             tables.device_changes.insert(key, changes);
         }
         if is_new {
-            self.assign(license, user.clone(), Some(device), None, entry);
+            self.assign(license, user.clone(), Some(device.clone()), None, entry);
         }
+        self.note_last_use(license, user, assigned.as_ref().unwrap_or(&device));
     }
 
     fn assign(
@@ -186,12 +200,16 @@ impl Ledger {
         // Waiters that are not assigned can no longer be served.
         if self.named_limits(license).is_some_and(|limits| limits.users == self.assigned(license)) {
             self.mark_license_queues(license, entry);
+        } else if let Some(terms) = self.terms(license).filter(|_| self.level() >= Level::SEVEN) {
+            // The user's reservation may now be kept on this license, which frees other seats.
+            entry.rechecks.mark_freed_seats(&terms.pool());
         }
     }
 
     fn unassign(&mut self, license: LicenseId, user: Name, by: Option<Subject>, entry: &mut Entry) {
         self.state.tagged.named.remove(&(license, user.clone()));
         self.state.tagged.device_changes.remove(&(license, user.clone()));
+        self.state.tagged.last_use.remove(&(license, user.clone()));
         match self.assigned(license) {
             0 | 1 => self.index.named.remove(&license),
             assigned => self.index.named.insert(license, assigned - 1),
@@ -243,7 +261,8 @@ impl Ledger {
             // Fails only for a lease that is no longer in use.
             let _ = self.revoke(&Revoke { seat, by: by.clone() }, entry);
         }
-        self.unassign(license, user, Some(by), entry);
+        self.unassign(license, user.clone(), Some(by.clone()), entry);
+        self.remove_from_predecessors(license, &user, &by, entry);
         self.mark_license_queues(license, entry);
         Ok(())
     }
@@ -267,6 +286,7 @@ impl Ledger {
         for (license, old) in changed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let (user, named) = (self.normalized_user(&old), &mut self.state.tagged.named);
             let Some(mut first) = named.remove(&(license, old.clone())) else { continue };
+            self.rename_last_use(license, &old, &user);
             let changes = &mut self.state.tagged.device_changes;
             if let Some(own) = changes.remove(&(license, old.clone())) {
                 let key = (license, user.clone());

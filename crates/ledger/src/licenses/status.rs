@@ -93,7 +93,7 @@ impl Ledger {
                     .for_each(|product| entry.rechecks.mark_all_waiters(product));
             }
         }
-        let mut in_force = Vec::new();
+        let (mut in_force, mut changed) = (Vec::new(), Vec::new());
         for id in ids {
             let is_limited_again = self.end_emergency(id, entry);
             if self.promote(id, entry) || is_limited_again {
@@ -101,11 +101,15 @@ impl Ledger {
             }
             let Some(installed) = self.state.licenses.get(&id) else { continue };
             let status = self.state.status(&installed.current);
+            if self.index.status.get(&id).is_none_or(|known| known.service != status.service) {
+                changed.push(id);
+            }
             self.record_status(id, status, entry);
             self.index.watch.update(&self.state, id);
         }
         self.index.watch.schedule(&self.state);
         self.mark_surplus(&in_force);
+        changed.into_iter().chain(in_force).for_each(|id| self.follow_names(id, entry));
     }
 
     fn record_status(&mut self, id: LicenseId, status: LicenseStatus, entry: &mut Entry) {

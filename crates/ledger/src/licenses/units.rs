@@ -11,13 +11,12 @@ use license::product::{LicenseId, WallTime};
 use license::terms::Terms;
 use serde::{Deserialize, Serialize};
 
+use crate::choice::suits::keep_most_useful;
 use crate::command::{Consume, ConsumePinned, LeaseId, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::machines::counted::{Caller, Counted};
 use crate::name::Name;
-use crate::seats::order::by_expiry;
-use crate::seats::placement::keep_most_useful;
 use crate::seats::requests::BodyDigest;
 use crate::time::ClusterTime;
 use crate::usage::Denial;
@@ -266,9 +265,7 @@ impl Ledger {
         if !balances.is_empty() {
             let (units, left) = (body.units, balances.iter().map(|(_, left)| left).sum());
             if units <= left {
-                balances.sort_by_key(|(id, _)| {
-                    (!self.is_named(*id, &body.requester), by_expiry(&self.state, *id))
-                });
+                self.sort_for_units(&mut balances, &body.requester);
                 return Ok(balances);
             }
             if self.level() >= Level::FIVE {

@@ -348,6 +348,24 @@ impl Compiled {
         lists.filter_map(|list| Some(self.policy.groups.get(list)?.name.as_str())).collect()
     }
 
+    /// Returns a requester for each entry of a rule and of its groups. A pattern stands for a name
+    /// that matches it.
+    pub(crate) fn members(&self, id: RuleId) -> impl Iterator<Item = Who<'_>> {
+        let (rule, nobody) = (self.rule(id), Who::default());
+        let groups = || rule.groups.iter().filter_map(|it| self.policy.groups.get(*it as usize));
+        let lists = move || groups().map(|it| &it.members).chain([&rule.members]);
+        let synced = groups().filter_map(|it| self.policy.synced_users(it)).flatten();
+        let users = lists().flat_map(|it| &it.users).chain(synced);
+        let (hosts, subjects) =
+            (lists().flat_map(|it| &it.hosts), lists().flat_map(|it| &it.subjects));
+        let addresses = lists().flat_map(|it| &it.subnets).map(|it| Some(it.network()));
+        (rule.everyone.then_some(nobody).into_iter())
+            .chain(hosts.map(move |it| Who { machine: Some(it), ..nobody }))
+            .chain(subjects.map(move |subject| Who { subject, ..nobody }))
+            .chain(addresses.map(move |address| Who { address, ..nobody }))
+            .chain(users.map(move |it| Who { user: Some(it), ..nobody }))
+    }
+
     /// Returns whether there are no rules.
     pub fn is_empty(&self) -> bool {
         self.policy.rules.is_empty()

@@ -33,6 +33,10 @@ impl Subnet {
         Self { network: bits(network) & mask, mask }
     }
 
+    pub(super) fn network(&self) -> IpAddr {
+        Ipv6Addr::from_bits(self.network).to_canonical()
+    }
+
     /// Returns whether the subnet contains an address.
     pub fn contains(&self, address: IpAddr) -> bool {
         bits(address) & self.mask == self.network
@@ -42,7 +46,7 @@ impl Subnet {
 impl fmt::Display for Subnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let length = self.mask.leading_ones();
-        match Ipv6Addr::from_bits(self.network).to_canonical() {
+        match self.network() {
             IpAddr::V6(network) => write!(f, "{network}/{length}"),
             network if length == self.mask.count_ones() => {
                 write!(f, "{network}/{}", length.saturating_sub(96))

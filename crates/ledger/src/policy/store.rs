@@ -204,7 +204,7 @@ impl Ledger {
         let before = self.vendor_for_rules(&product);
         self.index.arrange_license(&self.state, id);
         if self.licenses_of(&product).is_empty() {
-            self.state.tagged.feature_use.remove(&product);
+            self.forget_features(&product);
         }
         let pool = self.index.pools.get(&product);
         let is_used = pool.is_some_and(|pool| !(pool.leases.is_empty() && pool.queue.is_empty()));

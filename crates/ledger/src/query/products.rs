@@ -65,9 +65,12 @@ pub struct ProductView {
     pub version_max: Option<Version>,
     /// The features of the first license among those that are nearest to serving.
     pub feature: Feature,
+    /// The feature bits that programs ask for, and that only some of its licenses have. Other
+    /// requests get those licenses last.
+    pub scarce_bits: u32,
     /// Units sold.
     pub units_total: Option<u64>,
-    /// Units not yet consumed.
+    /// Units not yet consumed, on licenses that have not ended.
     pub units_left: Option<u64>,
     /// The longest borrow.
     pub borrow_max_ms: Option<u64>,
@@ -132,7 +135,7 @@ impl Ledger {
     /// Returns a product's view. From level 5, it includes the token pools that pay for the
     /// product.
     fn product_view(&self, pool: &Pool) -> Option<ProductView> {
-        let mut view = self.product(pool, &Vec::from_iter(self.paying_licenses(pool)))?;
+        let mut view = self.product(pool, &self.in_order_of_use(pool, None))?;
         for (payer, price) in self.token_pools(pool) {
             let licenses = view.licenses.iter_mut().filter(|it| it.terms.is_in(&payer.name));
             licenses.for_each(|it| it.terms.seats /= price);
@@ -199,8 +202,12 @@ impl Ledger {
         let is_current = |license: &Entitlement| self.is_current(license.terms.license);
         let summarized =
             || licenses.iter().filter(|license| is_current(license) == is_current(best));
-        let left =
-            |license: &Entitlement| Some(license.model.units?.saturating_sub(license.units_used));
+        let left = |license: &Entitlement| {
+            let unused = license.model.units?.saturating_sub(license.units_used);
+            Some(if license.service == Service::Expired { 0 } else { unused })
+        };
+        let common_bits = summarized().fold(u32::MAX, |bits, it| bits & it.terms.feature.map);
+        let requested = self.paying_pools(pool).map(|(payer, _)| self.scarce_bits(&payer.name));
         // A token pool's units are consumed under its own name.
         let own = || summarized().filter(|license| license.terms.is_in(&pool.name));
         let availability = self.seats_where(pool, |id| self.service(id) == Service::Serving);
@@ -227,6 +234,7 @@ impl Ledger {
             end: highest(summarized().map(|license| license.end)),
             version_max: highest(summarized().map(|license| license.terms.version_max)),
             feature: best.terms.feature.clone(),
+            scarce_bits: requested.fold(0, |all, bits| all | bits) & !common_bits,
             units_total: own()
                 .filter_map(|license| license.model.units)
                 .reduce(u64::saturating_add),

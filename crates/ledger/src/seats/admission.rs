@@ -10,9 +10,9 @@ use crate::name::Subject;
 use crate::policy::PolicyRefusal;
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
+use crate::seats::claims::Claims;
 use crate::seats::headroom::Headroom;
 use crate::seats::linger::Reuse;
-use crate::seats::payment::Occasion;
 use crate::seats::placement::{Placement, Stage};
 use crate::seats::pool::{Pool, Turn};
 use crate::seats::requests::{GrantRecord, Lease, Request, RequestState, WantedSeats};
@@ -46,6 +46,14 @@ impl Blocked {
 
     pub(crate) fn permanent(refusal: Refusal) -> Self {
         Self { refusal, may_wait: false, line: 0 }
+    }
+
+    /// Returns whether the suitable seats were taken, as opposed to reserved or limited by a rule.
+    pub(crate) fn found_no_seat(&self) -> bool {
+        match &self.refusal {
+            Refusal::Rule(rule) => rule.is_shortage(),
+            other => matches!(other, Refusal::NoSeatFree { .. }),
+        }
     }
 }
 
@@ -156,27 +164,15 @@ impl Ledger {
             claims = claims.without_reservations();
         }
         let is_claimed = || self.paying_pools(pool).any(|(payer, _)| claims.has_waiters_in(payer));
-        let shortage = match self.pay(pool, demand, &claims, Occasion::Request(turn)) {
-            Ok(placement) if self.index.policy.is_empty() => return Ok(placement),
-            Ok(placement) => {
-                let free =
-                    if has_seats { u64::MAX } else { self.free(pool, &claims, Stage::Overdraft) };
-                match self.check_limits(pool, demand, &placement, (free, turn)) {
-                    Ok(()) => {
-                        self.check_unborrowed(demand, placement.parts(demand.count()))
-                            .map_err(Blocked::permanent)?;
-                        return Ok(placement);
-                    }
-                    Err(refusal) => refusal,
-                }
-            }
+        let shortage = match self.place_request(pool, demand, &claims, (turn, has_seats)) {
+            Ok(placement) => return Ok(placement),
             Err(Refusal::NoSeatFree { .. }) if is_claimed() => {
                 RuleRefusal::HeldForQueue { product: product() }.into()
             }
             Err(Refusal::NoSeatFree { product, .. }) if demand.count() > 1 => {
                 let (count, taken) = (demand.count(), self.taken_of_suitable(pool, demand));
-                let is_usable = |id| self.check_usable(pool, id, demand).is_ok();
-                let capacity = self.seats_where(pool, is_usable).limit();
+                let suits = self.suitability(demand);
+                let capacity = self.seats_where(pool, |id| suits(pool, id, demand).is_ok()).limit();
                 RuleRefusal::TooFewFree { product, count, taken: taken.min(capacity), capacity }
                     .into()
             }
@@ -192,6 +188,22 @@ impl Ledger {
         };
         self.check_possible(pool, demand).map_err(Blocked::permanent)?;
         Err(Blocked::temporary(shortage))
+    }
+
+    /// Checks a placement against the maximums and reservations of its product.
+    pub(crate) fn check_product_limits(
+        &self,
+        pool: &Pool,
+        demand: Demand<'_>,
+        placement: &Placement,
+        claims: &Claims,
+        (turn, has_seats): (Turn, bool),
+    ) -> Result<(), Refusal> {
+        if self.index.policy.is_empty() {
+            return Ok(());
+        }
+        let free = if has_seats { u64::MAX } else { self.free(pool, claims, Stage::Overdraft) };
+        self.check_limits(pool, demand, placement, (free, turn))
     }
 
     /// Checks a placement that takes some of `free` seats against maximums and reservations.
@@ -335,8 +347,8 @@ impl Ledger {
     }
 }
 
-/// Returns whether a refusal from [`Ledger::pay`] could be lifted by other leases ending.
-fn is_shortage(refusal: &Refusal) -> bool {
+/// Returns whether a refusal from [`Ledger::place_request`] could be lifted by other leases ending.
+pub(crate) fn is_shortage(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::Rule(rule) => rule.is_shortage(),
         Refusal::Policy(rule) => {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use license::model::{Model, Station};
+use license::product::{Version, WallTime};
 use license::terms::{Counting, Terms};
 
 use crate::name::Name;
@@ -14,11 +15,16 @@ pub(crate) struct Rules {
     pub(crate) counting: Counting,
     pub(crate) seats: u32,
     pub(crate) model: Model,
+    pub(crate) feature_map: u32,
+    pub(crate) version_max: Option<Version>,
+    pub(crate) expiration: Option<WallTime>,
 }
 
 impl Rules {
     pub(crate) fn of(terms: &Terms) -> Self {
-        Self { counting: terms.counting, seats: terms.seats, model: terms.model() }
+        let Terms { counting, seats, version_max, expiration, .. } = *terms;
+        let (model, feature_map) = (terms.model(), terms.feature.map);
+        Self { counting, seats, model, feature_map, version_max, expiration }
     }
 
     pub(crate) fn counts_stations(&self) -> bool {

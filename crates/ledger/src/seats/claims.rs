@@ -163,7 +163,7 @@ impl Ledger {
                 .paying_pools(pool)
                 .map(|(payer, price)| (payer, price.into(), 0))
                 .collect(),
-            licenses: self.paying_licenses(pool).filter(|id| self.is_current(*id)).collect(),
+            licenses: self.reservable(pool),
             seats: pool.quotas.unused(),
             reserved: 0,
         }
@@ -288,6 +288,7 @@ impl Ledger {
             reachable = reachable.saturating_add(left / u64::from(part.price()));
             payers.push((payer, part.price().into(), reserved_tokens));
         }
+        payers.sort_by_cached_key(|it| licenses.iter().position(|id| it.0.licenses.contains(id)));
         let seats = u64::from(seats);
         let reserved =
             pool.quotas.reserved_against(demand.evaluation(), &sharing, demand.count(), seats);

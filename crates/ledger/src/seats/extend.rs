@@ -1,4 +1,5 @@
-//! Extending a borrowed lease in place, which needs no free seat (level 3).
+//! Extending a borrowed lease in place, which needs no free seat (level 3). From level 7, it moves
+//! to other licenses if its own do not cover the period.
 
 use std::sync::Arc;
 
@@ -6,6 +7,7 @@ use license::product::{LicenseId, ProductName};
 
 use crate::command::{ExtendBorrow, LeaseId, Outcome, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::name::Subject;
 use crate::seats::checkout::Demand;
 use crate::seats::pool::Turn;
 use crate::seats::requests::{Lease, RequestState, WantedSeats};
@@ -39,9 +41,64 @@ impl Ledger {
             self.check_allowed(pool, part.of_seats(0))?;
         }
         self.check_unborrowed(demand, lease.parts().map(|(license, _)| (license, 0)))?;
+        let staying_ms = self.extensible_ms(lease, subject, &wanted, period_ms);
+        let lasts_ms = match staying_ms {
+            Ok(millis) if millis == period_ms => millis,
+            _ => self.move_borrow(id, period_ms, staying_ms, entry)?,
+        };
+        self.charge_current_prices(id, entry)?;
+        let until = self.clock().plus_millis(lasts_ms);
+        let deadline = self.change(id, |request| match &mut request.state {
+            RequestState::Live(lease) => {
+                lease.deadline = lease.deadline.max(until);
+                lease.deadline
+            }
+            _ => until,
+        });
+        // A waiter that needed these seats may no longer be satisfiable, which lifts its claim.
+        self.mark_claims_changed(&product, entry);
+        Ok(Outcome::Renewed { deadline: deadline.unwrap_or(until) })
+    }
+
+    /// Moves a borrow to other licenses if they last longer than `staying_ms`, which its own allow.
+    /// Returns how long it may last.
+    fn move_borrow(
+        &mut self,
+        id: LeaseId,
+        period_ms: u64,
+        staying_ms: Result<u64, Refusal>,
+        entry: &mut Entry,
+    ) -> Result<u64, Refusal> {
+        if !self.moves_borrows() {
+            return staying_ms;
+        }
+        let mut lasts_ms = 0;
+        let moved = self.move_lease(id, entry, |ledger, lease, subject| {
+            let placement = ledger.new_placement(lease, subject, Some(period_ms))?;
+            let demand = lease.wanted.by(subject);
+            ledger.check_unborrowed(demand, placement.parts(demand.count()))?;
+            let left = placement.licenses().filter_map(|id| ledger.borrowable_ms(id));
+            lasts_ms = left.fold(period_ms, u64::min);
+            // The borrow's present proof must not outlast the licenses that count it.
+            let held_ms = lease.deadline.millis_since(ledger.clock());
+            let gains = lasts_ms > held_ms && lasts_ms > *staying_ms.as_ref().unwrap_or(&0);
+            gains.then_some(placement).ok_or(Refusal::LicenseGone { deadline: lease.deadline })
+        });
+        moved.map(|()| lasts_ms).or(staying_ms)
+    }
+
+    /// Returns how much of a period a borrow's present licenses allow. `wanted` has the policy's
+    /// evaluation for that period.
+    fn extensible_ms(
+        &self,
+        lease: &Lease,
+        subject: &Subject,
+        wanted: &WantedSeats,
+        period_ms: u64,
+    ) -> Result<u64, Refusal> {
         let mut lasts_ms = period_ms;
         for (license, _) in lease.parts() {
-            let product = product.bare();
+            let product = wanted.product.bare();
             self.policy().check_license(&wanted.evaluation().license_rules, license, &product)?;
             match self.rules(license).and_then(|rules| rules.model.borrow_max_ms) {
                 None => return Err(RuleRefusal::NoBorrowing { product, license }.into()),
@@ -56,16 +113,7 @@ impl Ledger {
             }
             lasts_ms = lasts_ms.min(self.borrowable_ms(license).unwrap_or(u64::MAX));
         }
-        let deadline = lease.deadline.max(self.clock().plus_millis(lasts_ms));
-        self.charge_current_prices(id, entry)?;
-        self.change(id, |request| {
-            if let RequestState::Live(lease) = &mut request.state {
-                lease.deadline = deadline;
-            }
-        });
-        // A waiter that needed these seats may no longer be satisfiable, which lifts its claim.
-        self.mark_claims_changed(&product, entry);
-        Ok(Outcome::Renewed { deadline })
+        Ok(lasts_ms)
     }
 
     /// Adds the tokens by which prices have risen since the grant. It never removes any, because
@@ -112,12 +160,14 @@ impl Ledger {
         let reserved = self.claims(pool, Turn::FIRST).of(pool) + pool.quotas.unused();
         let is_free = u64::from(missing) <= availability.less(reserved).free();
         let features = |id| self.index.features.get(&id);
+        let suitability = self.suitability(demand);
         let suits = |id: &LicenseId| {
-            features(*id) == features(lease.charged)
-                && (lease.parts().any(|it| it.0 == *id)
-                    || self.check_usable(pool, *id, demand).is_ok())
+            pool.licenses.contains(id)
+                && features(*id) == features(lease.charged)
+                && (lease.parts().any(|it| it.0 == *id) || suitability(pool, *id, demand).is_ok())
         };
-        for license in pool.licenses.iter().copied().filter(suits).filter(|_| is_free) {
+        let licenses = self.in_order_of_use(pool, Some(demand)).into_iter();
+        for license in licenses.filter(suits).filter(|_| is_free) {
             let more =
                 self.availability_on(pool, license).without_overdraft().free().min(missing.into())
                     as u32;

@@ -61,7 +61,7 @@ impl Ledger {
                 self.admit_new_request(&body.subject, &lines, rank)
             }
         });
-        self.note_features(&lines, admitted.as_ref().err(), entry);
+        self.note_features((&lines, options), admitted.as_ref().err(), entry);
         let mut blocked = match admitted {
             Ok(admitted) => {
                 return Ok(self.grant_all(
@@ -284,6 +284,7 @@ impl Ledger {
             self.charge_current_prices(body.lease, entry).map_err(gone)?;
         }
         self.note_late_renewal(body, before, ttl, entry);
+        self.note_renewal_by_name(body.lease);
         self.note_caller(&body.subject);
         let deadline = before.max(self.clock().plus_millis(ttl.millis()));
         self.index.postpone(body.lease, before, deadline);

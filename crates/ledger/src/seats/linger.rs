@@ -77,7 +77,7 @@ impl Ledger {
     /// Ends a lease after its release or expiry, or lets it linger if its license requires that.
     pub(crate) fn end_or_linger(&mut self, id: LeaseId, ending: Ending, entry: &mut Entry) {
         if ending == Ending::Expired {
-            self.note_expiry(id);
+            self.note_loss(Some(id));
         }
         let Some((lease, subject)) = self.state.lease(id) else { return };
         self.note_reclaimed(lease, subject, entry);

@@ -20,8 +20,8 @@ const DEFAULT_KEY: [u8; 32] = [0; 32];
 
 /// Returns the digest of everything that a retry must repeat.
 ///
-/// It omits the requester, the release date, the features, the host fingerprint and the options for
-/// a restore. Lower levels do not log those, and the level may rise between two attempts.
+/// It omits the requester, the release date, the features, the host fingerprint and the options about
+/// an earlier lease. Lower levels do not log those, and the level may rise between two attempts.
 pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
     let is_compared = |option: &&AcquireOption| {
         !matches!(
@@ -35,6 +35,7 @@ pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
                 | AcquireOption::Paused
                 | AcquireOption::FormerToken(_)
                 | AcquireOption::Start
+                | AcquireOption::Replaces(_)
         )
     };
     let compared: Vec<_> = options.iter().filter(is_compared).collect();
@@ -91,7 +92,8 @@ impl Ledger {
                 | AcquireOption::Machine(_)
                 | AcquireOption::Paused
                 | AcquireOption::FormerToken(_)
-                | AcquireOption::Start => {}
+                | AcquireOption::Start
+                | AcquireOption::Replaces(_) => {}
             }
         }
         let is_group = !first.group.is_empty();

@@ -29,7 +29,7 @@ pub(crate) struct Pool {
     pub(crate) name: ProductName,
     /// Whether a price list has the product (level 5).
     pub(crate) is_listed: bool,
-    /// The installed licenses, in the order in which seats are charged to them.
+    /// The installed licenses. Below level 7, seats are charged to them in this order.
     pub(crate) licenses: Vec<LicenseId>,
     /// The seats charged to each license, including licenses that have ended.
     pub(crate) charges: Charges<LicenseId>,
@@ -344,9 +344,10 @@ fn names(demand: Demand<'_>) -> impl Iterator<Item = Name> {
 }
 
 /// The highest version that a license covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum VersionLimit {
     Is(Version),
+    #[default]
     Unbounded,
 }
 
@@ -489,6 +490,11 @@ impl Ledger {
 
     pub(crate) fn availability_on(&self, pool: &Pool, id: LicenseId) -> Availability {
         self.seats_of(id).less(pool.charges.get(&id).seats)
+    }
+
+    /// Returns the seats that the whole request would add to one license.
+    pub(crate) fn cost_on(&self, pool: &Pool, id: LicenseId, demand: Demand<'_>) -> u32 {
+        pool.charges.get(&id).cost(&self.sharing(id, demand), demand.count())
     }
 
     /// Returns the capacity of one license, with none taken.

@@ -159,6 +159,7 @@ impl Ledger {
                 let demand = waiting.wanted.by(&request.subject);
                 let fact =
                     left_queue_record(waiting, &request.subject, self.clock(), refusal.reason());
+                self.unserved(demand, &refusal).into_iter().for_each(|it| entry.note_detail(it));
                 entry.note_with(fact, self.request_detail(demand, &refusal).map(Detail::Request));
             }
             self.mark_waiter_leaving(*id, entry);

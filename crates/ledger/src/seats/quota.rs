@@ -360,7 +360,7 @@ impl Quotas {
         evaluation.reservations.iter().map(fills).sum()
     }
 
-    fn unused_of(&self, reservation: &Reservation) -> u64 {
+    pub(crate) fn unused_of(&self, reservation: &Reservation) -> u64 {
         u64::from(reservation.seats).saturating_sub(self.reservations.get(&reservation.rule).seats)
     }
 }

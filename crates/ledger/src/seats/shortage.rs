@@ -1,12 +1,16 @@
 //! The seat counts in a refusal for lack of seats, and why other free seats do not help (level 6).
 
-use license::product::{LicenseId, ProductName};
+use license::product::ProductName;
 
-use crate::command::{Acquire, AcquireOption, Refusal};
+use crate::command::{Acquire, AcquireOption, Refusal, RuleRefusal};
 use crate::ledger::Ledger;
 use crate::level::Level;
+use crate::limits::UNSERVED_LICENSES_MAX;
+use crate::policy::PolicyRefusal;
+use crate::seats::admission::is_shortage;
 use crate::seats::checkout::Demand;
 use crate::seats::pool::Pool;
+use crate::usage::detail::Detail;
 use crate::view::Service;
 
 impl Ledger {
@@ -16,14 +20,19 @@ impl Ledger {
         if self.level() < Level::SIX {
             return None;
         }
-        let is_usable = |id| self.check_usable(pool, id, demand).is_ok();
-        self.seats_where(pool, is_usable).capacity.filter(|seats| *seats > 0)
+        let suits = self.suitability(demand);
+        self.seats_where(pool, |id| suits(pool, id, demand).is_ok()).capacity.filter(|it| *it > 0)
     }
 
     /// Returns a product's seats in use. From level 6, it omits licenses that do not suit the
     /// request.
     pub(crate) fn taken_of_suitable(&self, pool: &Pool, demand: Demand<'_>) -> u64 {
-        let counts = |id| self.level() < Level::SIX || self.unsuitable(pool, id, demand).is_none();
+        let suits = self.suitability(demand);
+        let counts = |id| {
+            self.level() < Level::SIX
+                || self.service(id) != Service::Serving
+                || suits(pool, id, demand).is_ok()
+        };
         let charges = pool.charges.iter().chain(pool.paid.iter());
         charges.filter(|(id, _)| counts(**id)).map(|(_, charge)| charge.seats).sum()
     }
@@ -44,14 +53,14 @@ impl Ledger {
             other => other.reason().label(),
         };
         let mut found: Vec<(u64, Refusal)> = Vec::new();
+        let suits = self.suitability(line.wanted.by(&body.subject));
         for (pool, demand) in self.payers(line.wanted.by(&body.subject)) {
             for id in pool.licenses.iter().copied().filter(|id| self.may_use(&body.subject, *id)) {
                 let availability = self.availability_on(pool, id).without_overdraft();
                 let price = u64::from(demand.price());
                 let free = availability.capacity.map_or(u64::MAX, |_| availability.free() / price);
-                let Some(why) = self.unsuitable(pool, id, demand).filter(|_| free > 0) else {
-                    continue;
-                };
+                let counts = free > 0 && self.service(id) == Service::Serving;
+                let Some(why) = suits(pool, id, demand).err().filter(|_| counts) else { continue };
                 match found.iter_mut().find(|(_, known)| kind(known) == kind(&why)) {
                     Some((seats, _)) => *seats = seats.saturating_add(free),
                     None => found.push((free, why)),
@@ -63,8 +72,24 @@ impl Ledger {
         found
     }
 
-    /// Returns why a serving license does not suit this request.
-    fn unsuitable(&self, pool: &Pool, id: LicenseId, demand: Demand<'_>) -> Option<Refusal> {
-        self.check_usable(pool, id, demand).err().filter(|_| self.service(id) == Service::Serving)
+    /// Returns the record of the licenses that a refused request could have used, if it was
+    /// refused for the moment or for its count (level 7).
+    pub(crate) fn unserved(&self, demand: Demand<'_>, refusal: &Refusal) -> Option<Detail> {
+        let is_about_seats = match refusal {
+            Refusal::Rule(rule) if matches!(**rule, RuleRefusal::CountTooHigh { .. }) => true,
+            Refusal::WaitedInVain { .. } | Refusal::QueueFull { .. } => true,
+            other => is_shortage(other),
+        };
+        let mut licenses = is_about_seats.then(|| self.licenses_to_enlarge(demand))??;
+        licenses.truncate(UNSERVED_LICENSES_MAX);
+        let quotas = &self.index.pools.get(&demand.wanted.product)?.quotas;
+        let is_limited = licenses.first().is_none_or(|id| {
+            quotas
+                .exceeded(demand.evaluation(), &self.sharing(*id, demand), demand.count())
+                .is_some()
+        });
+        let cites_maximum =
+            matches!(refusal, Refusal::Policy(it) if matches!(**it, PolicyRefusal::Maximum(..)));
+        Some(Detail::Unserved { licenses, lacks_seats: !(is_limited || cites_maximum) })
     }
 }

@@ -8,16 +8,12 @@ use license::product::LicenseId;
 
 use crate::command::{LeaseId, Refusal};
 use crate::ledger::{Entry, Ledger};
-use crate::level::Level;
 use crate::name::Subject;
 use crate::seats::charge::{Charge, Sharing};
-use crate::seats::claims::Claims;
-use crate::seats::payment::{Occasion, Payer, Payment};
+use crate::seats::payment::{Payer, Payment};
 use crate::seats::placement::Placement;
-use crate::seats::pool::Pool;
 use crate::seats::requests::{Lease, RequestState, WantedSeats};
 use crate::usage::Fact;
-use crate::view::Service;
 
 impl Ledger {
     /// Marks as surplus the newest leases of the changed licenses that no longer fit. Borrowed
@@ -88,6 +84,7 @@ impl Ledger {
             if differs
                 || !(terms.is_in(&lease.wanted.product) || lease.wanted.payments.is_some())
                 || self.check_covers(terms, &lease.wanted).is_err()
+                || self.granted_bits(lease) & !terms.feature.map != 0
             {
                 return Err(gone());
             }
@@ -155,13 +152,35 @@ impl Ledger {
         if matches!(why, Refusal::TermUnsigned { .. }) {
             return Err(why);
         }
+        let Some(deadline) = self.state.lease(id).map(|(lease, _)| lease.deadline) else {
+            return Err(Refusal::NoSuchLease);
+        };
+        let moved = self.move_lease(id, entry, |ledger, lease, subject| {
+            ledger.new_placement(lease, subject, None)
+        });
+        match (moved, why) {
+            (Ok(()), _) => Ok(()),
+            (Err(unsigned @ Refusal::TermUnsigned { .. }), _) => Err(unsigned),
+            (Err(_), missing @ Refusal::SharesMissing { .. }) => Err(missing),
+            (Err(frozen @ Refusal::Restored { .. }), _) => Err(frozen),
+            (Err(_), _) => Err(Refusal::LicenseGone { deadline }),
+        }
+    }
+
+    /// Charges a live lease to the licenses that `place` chooses while the lease is not counted.
+    pub(crate) fn move_lease(
+        &mut self,
+        id: LeaseId,
+        entry: &mut Entry,
+        place: impl FnOnce(&Self, &Lease, &Subject) -> Result<Placement, Refusal>,
+    ) -> Result<(), Refusal> {
         let Some(mut request) = self.take(id) else { return Err(Refusal::NoSuchLease) };
         let RequestState::Live(lease) = &mut request.state else {
             self.put(id, request);
             return Err(Refusal::NoSuchLease);
         };
-        let (deadline, subject) = (lease.deadline, &request.subject);
-        let moved = self.new_placement(lease, subject).map(|placement| {
+        let subject = &request.subject;
+        let moved = place(self, lease, subject).map(|placement| {
             self.mark_lease_removed(lease, subject, entry);
             for license in placement.licenses() {
                 self.note_use(
@@ -180,41 +199,20 @@ impl Ledger {
             self.mark_lease_added(lease, subject, entry);
         });
         self.put(id, request);
-        match (moved, why) {
-            (Ok(()), _) => Ok(()),
-            (Err(unsigned @ Refusal::TermUnsigned { .. }), _) => Err(unsigned),
-            (Err(_), missing @ Refusal::SharesMissing { .. }) => Err(missing),
-            (Err(frozen @ Refusal::Restored { .. }), _) => Err(frozen),
-            (Err(_), _) => Err(Refusal::LicenseGone { deadline }),
-        }
-    }
-
-    /// Returns the pool's seats that must move or end at their next renewal. From level 4 they
-    /// do not count against a move, or they would block each other. Borrowed seats stay, so they
-    /// are omitted.
-    pub(crate) fn ending_seats(&self, pool: &Pool) -> u64 {
-        if self.level() < Level::FOUR || self.counts_each_license(pool) {
-            return 0;
-        }
-        let mut borrowed = BTreeMap::<LicenseId, u64>::new();
-        let fixed_deadlines =
-            pool.fixed_deadlines.keys().filter_map(|(_, id)| self.state.lease(*id));
-        let parts =
-            fixed_deadlines.filter(|(lease, _)| lease.is_borrowed()).flat_map(|it| it.0.parts());
-        parts.for_each(|(id, count)| *borrowed.entry(id).or_default() += u64::from(count));
-        let ending = pool.charges.iter().map(|(id, charge)| {
-            let serves = self.service(*id) == Service::Serving;
-            let limit = if serves { self.seats_of(*id).limit() } else { 0 };
-            charge.seats.saturating_sub(limit.max(borrowed.get(id).copied().unwrap_or(0)))
-        });
-        ending.sum()
+        moved
     }
 
     /// Returns the lease as a request, with the token pools that it may move to. It keeps its
     /// prices, and does not enter a pool that the policy denies to it.
-    fn with_offers(&self, lease: &Lease, subject: &Subject) -> WantedSeats {
-        let mut wanted =
-            WantedSeats { payments: self.offers(&lease.wanted), ..lease.wanted.clone() };
+    fn with_offers(&self, lease: &Lease, subject: &Subject, borrow_ms: Option<u64>) -> WantedSeats {
+        let (payments, features) =
+            (self.offers(&lease.wanted), lease.wanted.features | self.granted_bits(lease));
+        let mut wanted = WantedSeats { payments, features, ..lease.wanted.clone() };
+        if borrow_ms.is_some() {
+            // Any program on the borrowing machine may rely on the borrow's features.
+            wanted.features |= lease.grant.feature.map;
+            wanted.checkout_mut().borrow_ms = borrow_ms;
+        }
         if wanted.payments.is_some() {
             wanted.evaluation = self.evaluate_policy(wanted.by(subject), iter::empty());
         }
@@ -229,25 +227,17 @@ impl Ledger {
         WantedSeats { payments: (!offers.is_empty()).then(|| offers.into()), ..wanted }
     }
 
-    /// Finds new licenses for a lease. It already has its seats, so the queue and the policy's
-    /// limits do not apply.
-    fn new_placement(&self, lease: &Lease, subject: &Subject) -> Result<Placement, Refusal> {
+    /// Finds new licenses for a lease. `borrow_ms` is the period by which a borrow is extended.
+    pub(crate) fn new_placement(
+        &self,
+        lease: &Lease,
+        subject: &Subject,
+        borrow_ms: Option<u64>,
+    ) -> Result<Placement, Refusal> {
         // After a restore, the free seats of another license may belong to leases that were lost.
         self.check_not_frozen([&lease.wanted])?;
-        let gone = || Refusal::LicenseGone { deadline: lease.deadline };
-        let pool = self.index.pools.get(&lease.wanted.product).ok_or_else(gone)?;
-        let wanted = self.with_offers(lease, subject);
-        let demand = wanted.by(subject);
-        let placement =
-            self.pay(pool, demand, &Claims::default(), Occasion::Move(lease.charged))?;
-        // A locked lease must stay under its vendor root. Otherwise a site could move it to a
-        // self-issued license and free the real seat. A lease whose proofs count tokens must stay
-        // on tokens, or they would overstate its seats on the product's own license.
-        let may_move = demand.checkout().release_lock.is_none()
-            || (lease.wanted.stated_price() == 1 || placement.paid_seats() == demand.count())
-                && placement
-                    .licenses()
-                    .all(|id| self.license_root(id) == self.license_root(lease.charged));
-        if may_move { Ok(placement) } else { Err(gone()) }
+        let gone = Refusal::LicenseGone { deadline: lease.deadline };
+        let pool = self.index.pools.get(&lease.wanted.product).ok_or(gone)?;
+        self.place_lease(pool, lease, self.with_offers(lease, subject, borrow_ms).by(subject))
     }
 }

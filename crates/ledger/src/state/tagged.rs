@@ -15,11 +15,12 @@ use license::report::Statement;
 use crate::accounts::tokens::Access;
 use crate::auth::firm::{Binding, Root};
 use crate::auth::joining::holders::{Holder, RemovedMachine};
+use crate::choice::{FeatureUse, RequestedBits};
 use crate::command::{Action, Blob, JoinCode, LeaseId, Machine, RecordPortal};
 use crate::devices::store::Page;
 use crate::devices::{Account, StationDraw};
 use crate::level::Level;
-use crate::licenses::named::{Assignment, Window};
+use crate::licenses::named::{Assignment, LastUse, Succession, Window};
 use crate::licenses::period::LicenseUsage;
 use crate::licenses::units::{Consumption, Receipt, Shortage};
 use crate::machines::counted::Counted;
@@ -28,7 +29,6 @@ use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
-use crate::seats::order::FeatureUse;
 use crate::seats::payment::Payment;
 use crate::seats::pool::Rank;
 use crate::seats::prices::Priced;
@@ -193,7 +193,8 @@ tables! {
     74, Level::SIX, freeze_narrowed: () => bool;
     /// The queued requests of programs that had a seat before a restore.
     75, Level::SIX, survivors: LeaseId => Rank;
-    /// The feature bits that requests have named, for pools with an installed license.
+    /// The feature bits that requests have named, for pools with an installed license. Only
+    /// level 6 uses it.
     76, Level::SIX, feature_use: ProductName => FeatureUse;
     /// The licenses that rules of the site policy name, by the rule's position.
     79, Level::SIX, rule_licenses: u32 => Vec<LicenseId>;
@@ -206,6 +207,12 @@ tables! {
     /// During a grant freeze: the time before which no product opens, so that earlier programs can
     /// return. It is the largest time until an application has reached the cluster.
     90, Level::SEVEN, opening: () => ClusterTime;
+    /// The feature bits that programs have recently asked for, for pools with an installed license.
+    91, Level::SEVEN, requested_bits: ProductName => RequestedBits;
+    /// When each named user last used a license.
+    92, Level::SEVEN, last_use: (LicenseId, Name) => LastUse;
+    /// The licenses that have ended with named users, by pool.
+    93, Level::SEVEN, successions: (ProductName, Option<LicenseId>) => Succession;
 }
 
 #[cfg(test)]

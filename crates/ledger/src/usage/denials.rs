@@ -39,7 +39,13 @@ impl Ledger {
             holder: Some(demand.wanted.holder.clone()),
             reason: refusal.reason(),
         };
+        let position = entry.records.len();
         self.record_or_count_denial(denial, self.request_detail(demand, refusal), entry);
+        if let Some((_, Some(_))) = entry.records.get(position)
+            && let Some(unserved) = self.unserved(demand, refusal)
+        {
+            entry.records.insert(position, (None, Some(unserved)));
+        }
     }
 
     pub(crate) fn record_or_count_denial(

@@ -136,6 +136,12 @@ pub enum Detail {
     Paid { seat: Token, payments: Vec<Payment> },
     /// The price list of a license. Follows its `Licensed` (level 5).
     Prices { license: LicenseId, prices: Vec<(ProductName, u32)> },
+    /// The licenses that suited a request, the plainest first, and whether more seats of them would
+    /// have served it. Precedes its `Denied` or `GaveUp` (level 7).
+    Unserved { licenses: Vec<LicenseId>, lacks_seats: bool },
+    /// From here on, a license's overdraft is what exceeds its own seats, whatever other licenses
+    /// have free. Precedes its `Licensed` (level 7).
+    OwnOverdraft { license: LicenseId },
 }
 
 impl Detail {
@@ -150,6 +156,7 @@ impl Detail {
             | Self::Reclaimed { .. } => Level::THREE,
             Self::UnitsProject { .. } | Self::Priced { .. } => Level::FOUR,
             Self::Counted { .. } | Self::Paid { .. } | Self::Prices { .. } => Level::FIVE,
+            Self::Unserved { .. } | Self::OwnOverdraft { .. } => Level::SEVEN,
             _ => Level::TWO,
         }
     }

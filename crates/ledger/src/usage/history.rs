@@ -209,8 +209,16 @@ impl Ledger {
             units_used: self.state.used(license).units,
             emergency_end: self.state.emergency_end(license),
         });
+        self.note_own_overdraft(license, entry);
         entry.note_with(fact, (self.level() >= Level::TWO).then_some(detail));
         self.note_prices(license, entry);
+    }
+
+    /// Records how a license's overdraft is counted, if it has one.
+    pub(crate) fn note_own_overdraft(&self, license: LicenseId, entry: &mut Entry) {
+        if self.level() >= Level::SEVEN && self.seats_of(license).overdraft > 0 {
+            entry.note_detail(Detail::OwnOverdraft { license });
+        }
     }
 
     /// Returns the detail for a record that charged or freed `seats`, or `None` at level 1.

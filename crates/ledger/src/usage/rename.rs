@@ -86,6 +86,8 @@ impl Renamer<'_> {
             | Priced { .. }
             | Paid { .. }
             | Prices { .. }
+            | Unserved { .. }
+            | OwnOverdraft { .. }
             | UnitsProject { .. } => {}
         }
     }

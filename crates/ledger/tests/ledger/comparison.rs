@@ -21,12 +21,14 @@ use paper::{Ask, Edition, Extras, Mode, Model, Options, Said, Sold};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRng, TestRunner};
 
-use crate::invariants::to_model_reply;
+use crate::choices::choices;
+use crate::invariants::{model_number, to_model_reply};
 use crate::random_history::{Op, Step, op_of_level_4, step};
 use crate::support::{ISSUED, World, digest_of, subject, terms};
 
 /// The allowed differences between the sites, with their reasons. The first lets another license
-/// serve a request. Only the others let a site refuse a request that the other site serves.
+/// serve a request. Only the others let a site refuse a request that the other site serves. The
+/// last two apply only below level 7.
 const ALLOWED: [(&str, &str); 4] = [
     (OTHER_LICENSE, "the earliest end decides between licenses that can do the same"),
     (INCOMPARABLE, "the ledger cannot know which of them a later request will need"),
@@ -171,7 +173,10 @@ impl Site {
         let of_ledger = settled.collect();
 
         let model = &mut self.model;
+        let [at_first, of_command] = choices(&applied, model_number).try_into().unwrap();
+        model.observe(at_first);
         model.begin(now, 1, false);
+        model.observe(of_command);
         let modeled = match action {
             Action::Beat(_, node, count) => model.beat(*node, *count, ISSUED.0),
             Action::Acquire(ask, extras, features) => {
@@ -308,6 +313,7 @@ fn compare(
     let differing_bits = kinds.iter().fold(0, |bits, it| bits | (it.map ^ kinds[0].map));
     let (mut requested, mut named, mut allowance, mut applied) = (0, 0, None, Vec::new());
     let (mut counts, mut seen) = (BTreeMap::new(), BTreeMap::new());
+    let is_old = sites[0].ledger.level() < Level::SEVEN;
     for (now, action) in actions {
         let [answer, _] = sites.each_mut().map(|site| site.play(*now, action));
         for site in sites.iter().filter(|it| it.ledger.level() >= Level::SIX) {
@@ -329,8 +335,8 @@ fn compare(
             applied.extend((other[id] != *place && applied.is_empty()).then_some(OTHER_LICENSE));
             let allowances = [
                 (first & !second != 0 && second & !first != 0, INCOMPARABLE),
-                (differing_bits & !requested != 0, BIT_NOT_REQUESTED),
-                (differing_bits & !named != 0, BIT_PERHAPS_INHERITED),
+                (is_old && differing_bits & !requested != 0, BIT_NOT_REQUESTED),
+                (is_old && differing_bits & !named != 0, BIT_PERHAPS_INHERITED),
             ];
             allowance = allowance.or(allowances.into_iter().find(|it| it.0).map(|it| it.1));
         }
@@ -378,6 +384,11 @@ fn failures(level: Level, by: usize) -> Vec<(usize, String)> {
 
 #[test]
 fn other_ids_and_end_dates_refuse_nobody_who_was_served() {
+    assert_eq!(failures(Level::SEVEN, 0), []);
+}
+
+#[test]
+fn other_ids_and_end_dates_refuse_nobody_at_level_6() {
     assert_eq!(failures(Level::SIX, 0), []);
 }
 

@@ -4,6 +4,7 @@
 //! S2, S5, S14, S18 and S19 are also checked directly, and `Ledger::check` runs after every step.
 //! At the end, an audit of the usage history must arrive at the same live leases as the ledger.
 
+use crate::choices::choices;
 use crate::random_history::{
     IDS, LICENSES, Op, PRODUCTS, ROOTS, Step, TERMS, model_license, op, op_of_a_restore,
     op_of_level_2, op_of_level_4, op_of_level_7, op_of_units, op_with_license_rules, root_digest,
@@ -33,6 +34,8 @@ struct Pair {
     epoch: u64,
     policy_revision: u64,
     ledger: Ledger,
+    /// From level 7, a copy that applies each command before the model, to show it the choices.
+    ahead: Option<Ledger>,
     model: Model,
     log: Vec<(u64, u64, Vec<u8>)>,
     now: i64,
@@ -51,6 +54,7 @@ impl Pair {
             epoch: 0,
             policy_revision: 0,
             ledger: Ledger::new(),
+            ahead: None,
             model: Model::new([1, 2, 3]),
             log: Vec::new(),
             now: 0,
@@ -80,6 +84,17 @@ impl Pair {
         let applied = self.ledger.apply(index, entry_term, &batch);
         self.pages.extend(applied.pages.iter().cloned());
         applied
+    }
+
+    /// Tells the model what the ledger is going to choose for these commands.
+    fn show_choices(&mut self, commands: &[Command]) {
+        let Some(ahead) = &mut self.ahead else { return };
+        let time = ClusterTime(u64::try_from(self.now).unwrap_or(0));
+        let stamp = Stamp { time, term: self.term, withheld: false };
+        let batch = Batch { stamp, commands: commands.to_vec() };
+        let mut steps = choices(&ahead.apply(ahead.applied() + 1, self.term, &batch), model_number);
+        let units = std::mem::take(&mut steps[0].units);
+        self.model.observe(paper::Choices { units, ..steps.pop().unwrap() });
     }
 
     /// Applies the commands as one entry. Each comes with the reply that the model expects.
@@ -141,6 +156,8 @@ impl Pair {
         }
         self.now += step.elapsed;
         self.term = if step.new_term { (self.term + 1).min(TERMS) } else { self.term };
+        self.ahead = (self.level >= Level::SEVEN).then(|| self.ledger.clone());
+        self.show_choices(&[]);
         self.model.begin(u64::try_from(self.now).unwrap_or(0), self.term, false);
         let mut commands = Vec::new();
         for node in (0..3usize).filter(|node| step.heartbeat_mask & (1 << node) != 0) {
@@ -148,7 +165,9 @@ impl Pair {
             let count = self.beats.len() as u64 + 1;
             let world = signed_cache(self.level, self.epoch).world.lock().unwrap();
             let beat = world.beat_as(node as u64 + 1, count, wall, (0, [0; 32]));
+            drop(world);
             self.beats.push((node, count, beat.clone()));
+            self.show_choices(std::slice::from_ref(&beat));
             commands.push((beat, self.model.beat(node as u64 + 1, count, wall.0)));
             self.model.hand_on();
         }
@@ -228,6 +247,7 @@ impl Pair {
         }
         let op = &self.redirect_to_active_id(op);
         let command = self.with_key(self.extending(self.command(op)));
+        self.show_choices(std::slice::from_ref(&command));
         let expected_reply = self.ask_model(op, &command);
         self.model.hand_on();
         commands.push((command, expected_reply));
@@ -278,12 +298,14 @@ impl Pair {
         licenses: &RuleLicenses,
         modeled: Vec<paper::Rule>,
     ) -> Vec<Command> {
-        self.model.apply_policy(modeled);
-        self.model.hand_on();
         self.policy_revision += 1;
         let source = format!("# {}", self.policy_revision);
         let policy = Policy { source, rules, ..Policy::default() };
-        policy.commands(licenses, self.policy_revision - 1, &subject("ops"))
+        let commands = policy.commands(licenses, self.policy_revision - 1, &subject("ops"));
+        self.show_choices(&commands);
+        self.model.apply_policy(modeled);
+        self.model.hand_on();
+        commands
     }
 
     /// From level 3, turns the renewals in two of every three entries into borrow extensions.
@@ -586,6 +608,10 @@ impl Pair {
 const KEY: [u8; 32] = [9; 32];
 const NAMES: [&str; 4] = ["alice", "bob", "carol", "dave"];
 
+pub(crate) fn model_number(id: LicenseId) -> u32 {
+    id.product.0 * 10 + id.tmr.0
+}
+
 fn license_id(id: u32) -> LicenseId {
     terms("cad", id / 10, id % 10, 1, 1).license
 }
@@ -635,7 +661,7 @@ pub(crate) fn to_model_reply(reply: &Reply) -> Said {
                     _ => "revoked",
                 }),
             };
-            let license = grant.license.product.0 * 10 + grant.license.tmr.0;
+            let license = model_number(grant.license);
             let (at, deadline) = (grant.granted.0, grant.deadline.0);
             Said::Granted { token: grant.token.0, license, at, deadline, stands }
         }
@@ -845,6 +871,16 @@ proptest! {
         steps in prop::collection::vec(step(op_with_license_rules()), 1..40),
     ) {
         compare(Level::SIX, &steps);
+    }
+
+    #[test]
+    fn level_7_matches_the_model(
+        steps in prop::collection::vec(
+            step(prop_oneof![4 => op_with_license_rules(), 1 => op_of_units()]),
+            1..40,
+        ),
+    ) {
+        compare(Level::SEVEN, &steps);
     }
 
     #[test]

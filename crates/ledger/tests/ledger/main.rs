@@ -8,6 +8,9 @@
 
 mod backup;
 mod bounds;
+mod choice;
+#[path = "../support/choices.rs"]
+mod choices;
 mod clocks;
 mod codec;
 mod comparison;

@@ -1,4 +1,4 @@
-//! How many seats a product would have needed to serve each request at once.
+//! How many seats a product or a license would have needed to serve each request at once.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ pub(super) struct Demand {
     /// Seats that were denied for a shortage and are still wanted.
     pub(super) unmet: u64,
     /// Seats granted from the queue so far.
-    pub(super) dequeued: u64,
+    dequeued: u64,
     /// The seats in use and `dequeued`, from each time on.
     changes: VecDeque<(ClusterTime, u64, u64)>,
     /// Requests by the number of seats needed.
@@ -36,9 +36,23 @@ impl Demand {
         then.map_or(0, |(_, seats, dequeued)| seats + (self.dequeued - dequeued))
     }
 
-    /// Counts a request that needed `seats` in addition to the unmet demand.
-    pub(super) fn request(&mut self, seats: u64) {
-        *self.requests.entry(seats + self.unmet).or_default() += 1;
+    /// Follows a grant of `taken` seats, after which `in_use` are in use. Returns the seats that
+    /// would have served it at once.
+    pub(super) fn grant(
+        &mut self,
+        now: ClusterTime,
+        (taken, in_use): (u64, u64),
+        waited_ms: Option<u64>,
+    ) -> u64 {
+        let needed = waited_ms.map_or(in_use, |waited| self.ahead(now, waited) + taken);
+        self.dequeued += taken * u64::from(waited_ms.is_some());
+        self.note_use(now, in_use);
+        needed
+    }
+
+    /// Counts a request that needed `seats` in addition to the unmet demand, and at least `least`.
+    pub(super) fn request(&mut self, seats: u64, least: u64) {
+        *self.requests.entry(least.max(seats + self.unmet)).or_default() += 1;
     }
 
     /// The fewest seats that cover `percent` of the requests; `None` without requests.

@@ -9,9 +9,10 @@ use ledger::reason::Reason;
 use ledger::time::ClusterTime;
 use ledger::usage::Fact;
 use ledger::usage::detail::Detail;
-use license::product::ProductName;
+use license::product::{LicenseId, ProductName};
 
 use super::accounts::Kind;
+use super::demand::Demand;
 use super::gauge::add;
 use super::pool::Pool;
 use super::{Caller, Tally};
@@ -43,7 +44,17 @@ pub(super) struct Denials {
     /// Denied requests that are in no product's figures.
     pub(super) unattributed: u64,
     pub(super) overflowed: bool,
+    /// What the history says about the denial that is recorded next.
+    pub(super) unserved: Option<Unserved>,
+    /// Whether a shortage could not be attributed to one of a product's licenses.
+    pub(super) lack_licenses: bool,
 }
+
+/// The licenses that suited a request, and whether more seats would have served it.
+type Unserved = (Vec<LicenseId>, bool);
+
+/// Seats that a denial adds to the demand for a pool, or for one of its licenses.
+type Unmet = (ProductName, Option<LicenseId>, u64);
 
 #[derive(Debug)]
 struct Denial {
@@ -57,16 +68,18 @@ struct Denial {
     /// Whether a possible substitute was granted. It is a true denial all the same, because
     /// the history does not say whether two products are related.
     has_fallback: bool,
-    /// Its share of the unmet demand of its product, and of a token pool. A retry takes it over.
-    unmet: Vec<(ProductName, u64)>,
+    /// Its share of the unmet demand. A retry takes it over.
+    unmet: Vec<Unmet>,
+    /// The plainest license that suited it, with its pool.
+    license: Option<(ProductName, LicenseId)>,
     /// For the first of a caller's retries: the latest reason, and the accounts to count it in.
     first: Option<(String, Vec<usize>)>,
 }
 
 impl Denial {
     fn withdraw(&self, pools: &mut BTreeMap<ProductName, Box<Pool>>) {
-        for (name, count) in &self.unmet {
-            pools.entry(name.clone()).or_default().demand.unmet -= count;
+        for (name, license, count) in &self.unmet {
+            pools.entry(name.clone()).or_default().demand_of(*license).unmet -= count;
         }
     }
 
@@ -77,9 +90,69 @@ impl Denial {
     }
 }
 
+impl Pool {
+    fn demand_of(&mut self, license: Option<LicenseId>) -> &mut Demand {
+        let license = license.and_then(|id| self.licenses.get_mut(&id));
+        license.map_or(&mut self.demand, |it| &mut it.share.demand)
+    }
+
+    /// Divides a denied count among suitable licenses. The first gets what the free seats of others
+    /// with its features leave.
+    fn divide(&self, suited: &[LicenseId], mut count: u64) -> Vec<(LicenseId, u64)> {
+        let mut known = suited.iter().filter_map(|id| Some((*id, self.licenses.get(id)?)));
+        let Some((first, plainest)) = known.next() else { return Vec::new() };
+        let mut parts = Vec::new();
+        for (id, license) in known.filter(|it| it.1.feature_map == plainest.feature_map) {
+            let wanted = license.share.used + license.share.demand.unmet;
+            let part = license.seats.saturating_sub(wanted).min(count);
+            parts.push((id, part));
+            count -= part;
+        }
+        [vec![(first, count)], parts].concat()
+    }
+
+    /// Adds a request that lacked `count` seats to the demand, and returns what it has added to
+    /// each license.
+    fn add_unmet(
+        &mut self,
+        (time, waited_ms): (ClusterTime, u64),
+        suited: &[LicenseId],
+        count: u64,
+    ) -> Vec<(LicenseId, u64)> {
+        let (parts, mut lacking) = (self.divide(suited, count), 0);
+        for (id, part) in &parts {
+            let Some(license) = self.licenses.get_mut(id) else { continue };
+            let demand = &mut license.share.demand;
+            let ahead = demand.ahead(time, waited_ms);
+            demand.unmet += part;
+            demand.request(ahead, 0);
+            lacking += license.lacks(ahead + license.share.demand.unmet);
+        }
+        self.demand.unmet += count;
+        self.request(self.demand.ahead(time, waited_ms), lacking);
+        parts
+    }
+}
+
 impl Tally<'_> {
+    /// Returns the licenses that suited a denial from below feature level 7, as far as that is
+    /// certain: the only valid one of the product or, without any, of its token pool.
+    fn only_license(&mut self, pools: &[ProductName], is_shortage: bool) -> Vec<LicenseId> {
+        let pools = pools.iter().filter_map(|name| self.pools.get(name)).filter(|_| is_shortage);
+        let valid = pools.flat_map(|it| &it.licenses).filter(|it| it.1.is_valid());
+        let first_two = Vec::from_iter(valid.map(|it| *it.0).take(2));
+        self.denials.lack_licenses |= first_two.len() > 1;
+        if first_two.len() > 1 { Vec::new() } else { first_two }
+    }
+
     /// Reads a `Denied` or `GaveUp` record of the period.
-    pub(super) fn deny(&mut self, at: Moment, fact: &Fact, detail: Option<&Detail>) {
+    pub(super) fn deny(
+        &mut self,
+        at: Moment,
+        fact: &Fact,
+        detail: Option<&Detail>,
+        unserved: Option<Unserved>,
+    ) {
         let (reason, times, is_repeats, waited_ms) = match fact {
             Fact::Denied(it) => (it.denial.reason, it.times, it.since < at.time, None),
             Fact::GaveUp { reason, waited_ms, .. } => (*reason, 1, false, Some(*waited_ms)),
@@ -119,6 +192,11 @@ impl Tally<'_> {
 
         let key = (subject.clone(), holder.cloned(), requester.user, requester.machine);
         let (id, reason) = (self.denials.next_id, label(reason, detail));
+        let (suited, lacks_seats) = unserved.unwrap_or_else(|| {
+            let is_shortage = is_shortage(reason) && !is_repeats;
+            (self.only_license(&counted_in, is_shortage), is_shortage)
+        });
+        let license = suited.first().and_then(|id| Some((self.products.get(id)?.clone(), *id)));
         self.denials.next_id += 1;
         self.denials.order.insert(id, (at.time, key.clone()));
         let held = self.denials.by_caller.entry(key).or_default();
@@ -130,6 +208,7 @@ impl Tally<'_> {
             is_repeats,
             has_fallback: false,
             unmet: Vec::new(),
+            license,
             first: None,
         };
         if !is_repeats {
@@ -141,15 +220,19 @@ impl Tally<'_> {
                 Some(earlier) => denial.unmet = std::mem::take(&mut earlier.unmet),
                 None => denial.first = Some((reason.to_owned(), accounts)),
             }
-            if denial.unmet.is_empty() && is_shortage(reason) && count > 0 {
-                denial.unmet.push((product.clone(), count));
-                let tokens = prices.into_iter().map(|(pool, price)| (pool, count * price));
-                denial.unmet.extend(tokens.take(1));
-                denial.unmet.retain(|(name, _)| denial.counted_in.contains(name));
-                for (name, count) in &denial.unmet {
-                    let demand = &mut self.pools.entry(name.clone()).or_default().demand;
-                    demand.unmet += count;
-                    demand.request(demand.ahead(at.time, waited_ms.unwrap_or(0)));
+            if denial.unmet.is_empty() && lacks_seats && count > 0 {
+                let plainest = denial.license.as_ref().map(|it| &it.0);
+                let payer = prices.iter().find(|it| Some(&it.0) == plainest).or(prices.first());
+                let pools = iter::once((product.clone(), 1)).chain(payer.cloned());
+                for (name, price) in pools.filter(|it| denial.counted_in.contains(&it.0)) {
+                    let pool = self.pools.entry(name.clone()).or_default();
+                    let suited = if Some(&name) == plainest { &suited[..] } else { &[] };
+                    let parts =
+                        pool.add_unmet((at.time, waited_ms.unwrap_or(0)), suited, count * price);
+                    denial
+                        .unmet
+                        .extend(parts.into_iter().map(|(id, it)| (name.clone(), Some(id), it)));
+                    denial.unmet.push((name, None, count * price));
                 }
             }
         }
@@ -206,6 +289,12 @@ impl Tally<'_> {
                     *counts.denial_reasons.entry(reason.clone()).or_default() += 1;
                 });
                 accounts.iter().for_each(|row| self.accounts.rows[*row].true_denials += 1);
+                if let Some((pool, id)) = &denial.license
+                    && let Some(license) =
+                        self.pools.get_mut(pool).and_then(|it| it.licenses.get_mut(id))
+                {
+                    license.share.true_denials += 1;
+                }
             }
         }
     }

@@ -13,6 +13,8 @@ pub(super) struct Clock {
     pub(super) steps: u64,
     /// Whether the current record is in the period.
     pub(super) within: bool,
+    /// The step from which each license has an overdraft of its own (feature level 7).
+    pub(super) own_overdrafts_since: Option<u64>,
 }
 
 /// A number that changes over time.

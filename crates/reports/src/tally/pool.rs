@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use ledger::name::Name;
+use ledger::time::ClusterTime;
 use ledger::usage::Licensed;
 use ledger::usage::detail::Detail;
-use ledger::view::Service;
-use license::model::{Model, Station};
+use license::model::Station;
 use license::product::LicenseId;
 use license::report::Usage;
 use license::terms::Counting;
@@ -15,9 +15,10 @@ use super::chart::{Chart, Grid, Slot};
 use super::demand::Demand;
 use super::gauge::{Charge, Clock, Division, Gauge, Stations, hours};
 use super::idle::IdleShare;
+use super::license::{License, capacity};
 use super::tokens::Prices;
 use crate::history::Lease;
-use crate::report::Product;
+use crate::report::{LicenseUse, Product};
 
 #[derive(Debug, Default)]
 pub(super) struct Pool {
@@ -31,6 +32,8 @@ pub(super) struct Pool {
     seats_in_slot: Gauge,
     leases: Gauge,
     overdraft: Gauge,
+    /// The part of it from below feature level 7, which belongs to no particular license.
+    pooled_overdraft: Gauge,
     emergency: Gauge,
     stations: Stations,
     divisions: BTreeMap<(LicenseId, Name), Division>,
@@ -43,83 +46,10 @@ pub(super) struct Pool {
     pub(super) is_listed: bool,
 }
 
-#[derive(Debug)]
-pub(super) struct License {
-    pub(super) service: Service,
-    pub(super) in_emergency: bool,
-    counting: Counting,
-    model: Model,
-    seats: u64,
-    used: u64,
-    pub(super) share: Share,
-}
-
-/// One license's part of the product's totals.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Share {
-    pub(super) granted: u64,
-    pub(super) borrowed: u64,
-    pub(super) emergency_grants: u64,
-    pub(super) units: u64,
-    seats: Gauge,
-    beyond_own: Gauge,
-    emergency: Gauge,
-}
-
-impl License {
-    pub(super) fn new(licensed: &Licensed, detail: Option<&Detail>) -> Self {
-        let Licensed { service, counting, seats, .. } = *licensed;
-        let (model, in_emergency) = match detail {
-            Some(Detail::License(detail)) => (detail.model, detail.emergency_end.is_some()),
-            _ => Default::default(),
-        };
-        let (seats, share) = (seats.into(), Share::default());
-        Self { service, in_emergency, counting, model, seats, used: 0, share }
-    }
-
-    /// The seats that some token pools pay for, given the licenses and the price of each.
-    pub(super) fn paid_by<'a>(pools: impl Iterator<Item = (Vec<&'a Self>, u32)>) -> Self {
-        let mut sum = Self {
-            service: Service::Serving,
-            in_emergency: false,
-            counting: Counting::PerInstance,
-            model: Model::default(),
-            seats: 0,
-            used: 0,
-            share: Share::default(),
-        };
-        for (licenses, price) in pools {
-            let Some(tokens) = capacity(licenses.iter().copied()) else {
-                sum.counting = Counting::Unlimited;
-                continue;
-            };
-            let limit =
-                tokens + licenses.iter().map(|it| u64::from(it.model.overdraft)).sum::<u64>();
-            let (seats, most) = (tokens / u64::from(price), limit / u64::from(price));
-            sum.seats += seats;
-            let overdraft = u64::from(sum.model.overdraft) + most - seats;
-            sum.model.overdraft = overdraft.try_into().unwrap_or(u32::MAX);
-            sum.in_emergency |= licenses.iter().any(|it| it.in_emergency);
-        }
-        sum
-    }
-
-    pub(super) fn is_valid(&self) -> bool {
-        !matches!(self.service, Service::Expired | Service::NotYetActive)
-    }
-}
-
-fn capacity<'a>(licenses: impl Iterator<Item = &'a License>) -> Option<u64> {
-    let seats = |it: &License| (it.counting != Counting::Unlimited).then_some(it.seats);
-    licenses.filter(|it| it.is_valid()).map(seats).sum()
-}
-
 impl Pool {
     pub(super) fn license(&mut self, licensed: &Licensed, detail: Option<&Detail>, now: Clock) {
-        let known = self.licenses.get(&licensed.license).map(|it| (it.used, it.share));
-        let (used, share) = known.unwrap_or_default();
-        self.licenses
-            .insert(licensed.license, License { used, share, ..License::new(licensed, detail) });
+        let share = self.licenses.remove(&licensed.license).map(|it| it.share).unwrap_or_default();
+        self.licenses.insert(licensed.license, License { share, ..License::new(licensed, detail) });
         self.measure_excess(now);
     }
 
@@ -162,7 +92,7 @@ impl Pool {
     }
 
     /// Adds a lease (`sign` 1) or removes it (-1).
-    pub(super) fn apply(&mut self, charges: &[Charge], sign: i64, now: Clock) {
+    pub(super) fn apply(&mut self, charges: &[Charge], sign: i64, time: ClusterTime, now: Clock) {
         self.leases.change(sign, now);
         self.idle.apply(charges, sign, now);
         for charge in charges {
@@ -175,40 +105,79 @@ impl Pool {
                 division.taken = division.taken.saturating_add_signed(change);
                 self.divisions.extend((division.asked > 0).then_some((key, division)));
             }
-            if let Some(license) = self.licenses.get_mut(&charge.license) {
-                license.used = license.used.saturating_add_signed(change);
+            if let Some(License { share, .. }) = self.licenses.get_mut(&charge.license) {
+                share.used = share.used.saturating_add_signed(change);
+                share.added = change.try_into().unwrap_or(0);
+                share.demand.note_use(time, share.used);
             }
         }
+        self.demand.note_use(time, self.seats.value);
         self.seats_in_slot.set(self.seats.value, now);
         self.measure_excess(now);
     }
 
+    /// Follows the demand of a grant that has added `taken` seats on these licenses. With
+    /// `is_request`, it counts as a request of the period.
+    pub(super) fn note_grant(
+        &mut self,
+        (time, waited_ms): (ClusterTime, Option<u64>),
+        (licenses, taken): (&[LicenseId], u64),
+        is_request: bool,
+    ) {
+        let mut lacking = 0;
+        for id in licenses {
+            let Some(license) = self.licenses.get_mut(id) else { continue };
+            let share = &mut license.share;
+            let needed = share.demand.grant(time, (share.added, share.used), waited_ms);
+            if is_request {
+                share.demand.request(needed, 0);
+            }
+            lacking += license.lacks(needed);
+        }
+        let needed = self.demand.grant(time, (taken, self.seats.value), waited_ms);
+        if is_request {
+            self.request(needed, lacking);
+        }
+    }
+
+    /// Counts a request that needed `seats`. If its licenses lacked some, the free seats of the
+    /// others did not help, so it needed that many more than the capacity.
+    pub(super) fn request(&mut self, seats: u64, lacking: u64) {
+        let all = || capacity(self.licenses.values().chain(&self.paid));
+        let least = (lacking > 0).then(all).flatten().map_or(0, |all| all + lacking);
+        self.demand.request(seats, least);
+    }
+
     /// Updates the overdraft and emergency seats.
     pub(super) fn measure_excess(&mut self, now: Clock) {
-        let (mut emergency, mut allowed, mut used) = (0, 0, 0);
+        let (mut emergency, mut allowed, mut used, mut own_overdrafts) = (0, 0, 0, 0);
+        let is_pooled = now.own_overdrafts_since.is_none();
         if let Some(paid) = &mut self.paid {
-            paid.used =
-                self.seats.value.saturating_sub(self.licenses.values().map(|it| it.used).sum());
+            let own = self.licenses.values().map(|it| it.share.used).sum();
+            paid.share.used = self.seats.value.saturating_sub(own);
         }
         for license in self.licenses.values_mut().chain(&mut self.paid) {
-            let License { used: own, seats, in_emergency, ref mut share, .. } = *license;
-            share.seats.set(own, now);
-            share
-                .beyond_own
-                .set(own.saturating_sub(seats).min(license.model.overdraft.into()), now);
-            share.emergency.set(own * u64::from(in_emergency), now);
-            if license.in_emergency {
-                emergency += license.used;
+            let License { seats, in_emergency, model, ref mut share, .. } = *license;
+            let beyond = share.used.saturating_sub(seats).min(model.overdraft.into());
+            share.seats.set(share.used, now);
+            share.beyond_own.set(beyond * u64::from(is_pooled), now);
+            share.overdraft.set(beyond * u64::from(!is_pooled && !in_emergency), now);
+            share.emergency.set(share.used * u64::from(in_emergency), now);
+            own_overdrafts += share.overdraft.value;
+            if in_emergency {
+                emergency += share.used;
             } else {
-                used += license.used;
-                allowed += u64::from(license.model.overdraft);
+                used += share.used;
+                allowed += u64::from(model.overdraft);
             }
         }
         let normal = || self.licenses.values().chain(&self.paid).filter(|it| !it.in_emergency);
-        // Seats beyond one license are no overdraft while another has as many free.
+        // Below level 7, seats beyond one license are no overdraft while another has as many free.
         let excess = capacity(normal()).map_or(0, |capacity| used.saturating_sub(capacity));
-        let beyond_own = normal().map(|it| it.used.saturating_sub(it.seats)).sum();
-        self.overdraft.set(excess.min(allowed).min(beyond_own), now);
+        let beyond_own = normal().map(|it| it.share.used.saturating_sub(it.seats)).sum();
+        let pooled = excess.min(allowed).min(beyond_own) * u64::from(is_pooled);
+        self.pooled_overdraft.set(pooled, now);
+        self.overdraft.set(pooled + own_overdrafts, now);
         self.emergency.set(emergency, now);
     }
 
@@ -216,6 +185,7 @@ impl Pool {
         (self.is_listed, self.counts.capacity) =
             (true, capacity(self.licenses.values().chain(&self.paid)));
         self.counts.pools.clone_from(&self.paid_by);
+        self.licenses.values_mut().for_each(|it| it.list(now));
         if !self.licenses.is_empty() || self.paid.is_some() {
             let seats = self.seats_in_slot.restart(now);
             if charts_unused || seats.peak > 0 || self.chart.is_some() {
@@ -240,26 +210,40 @@ impl Pool {
         }
     }
 
-    /// The licenses that were used. The overdraft goes to the one that exceeded its seats most.
+    /// The licenses that were used. Overdraft from below level 7 goes to the one that exceeded its
+    /// seats most, and each states the product's peak of it.
     pub(super) fn totals_by_license(&self, now: Clock) -> Vec<(LicenseId, Usage)> {
-        let Usage { observed_ms, peak_seats, overdraft_peak, overdraft_ms, .. } = self.totals(now);
+        let Usage { observed_ms, peak_seats, .. } = self.totals(now);
         let most = self.licenses.iter().max_by_key(|(_, it)| it.share.beyond_own.at(now).total);
+        let is_all_pooled = now.own_overdrafts_since.is_none_or(|since| since >= now.steps);
         let used = self.licenses.iter().filter_map(|(id, License { share, .. })| {
+            let (own, pooled) = (share.overdraft.at(now), self.pooled_overdraft.at(now));
+            let pooled_ms = most.filter(|it| it.0 == id).map_or(0, |_| pooled.total);
+            let pooled_peak = if is_all_pooled || pooled_ms > 0 { pooled.peak } else { 0 };
             let usage = Usage {
                 observed_ms,
                 peak_seats,
-                overdraft_peak,
+                overdraft_peak: own.peak.max(pooled_peak),
                 granted: share.granted,
                 borrowed: share.borrowed,
                 emergency_grants: share.emergency_grants,
                 units: share.units,
                 seat_ms: share.seats.at(now).total,
-                overdraft_ms: most.filter(|it| it.0 == id).map_or(0, |_| overdraft_ms),
+                overdraft_ms: own.total.saturating_add(pooled_ms),
                 emergency_ms: share.emergency.at(now).total,
             };
             ([usage.granted, usage.units, usage.seat_ms] != [0; 3]).then_some((*id, usage))
         });
         used.collect()
+    }
+
+    pub(super) fn license_rows(&self, product: &str, now: Clock) -> Vec<LicenseUse> {
+        let (totals, unused) = (BTreeMap::from_iter(self.totals_by_license(now)), Usage::default());
+        let rows = self.licenses.iter().filter_map(|(id, license)| {
+            let row = license.row(totals.get(id).unwrap_or(&unused), now)?;
+            Some(LicenseUse { product: product.to_owned(), license: id.to_string(), ..row })
+        });
+        rows.collect()
     }
 
     pub(super) fn finish(self, now: Clock) -> Product {

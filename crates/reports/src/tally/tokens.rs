@@ -8,7 +8,7 @@ use ledger::view::Payment;
 use license::product::{LicenseId, ProductName};
 
 use super::Tally;
-use super::pool::License;
+use super::license::License;
 use crate::history::Lease;
 
 /// The licenses of all products, because any of them may get a price list.

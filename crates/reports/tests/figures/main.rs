@@ -2,6 +2,10 @@
 
 mod accounts;
 mod charge_back;
+#[path = "../../../ledger/tests/ledger/choice/history.rs"]
+#[expect(dead_code, reason = "shared with the tests of the ledger")]
+mod history;
+mod licenses;
 mod site;
 #[path = "../../../ledger/tests/support/mod.rs"]
 mod support;

@@ -53,6 +53,8 @@ pub(crate) struct Site {
     pub(crate) time: ClusterTime,
     /// Where requests come from.
     pub(crate) machine: &'static str,
+    /// The feature bits that requests need.
+    pub(crate) features: u32,
     /// Empty for none.
     pub(crate) project: &'static str,
     /// The minute of the last activity, for requests that report it.
@@ -64,7 +66,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(level: Level, terms: Terms) -> Self {
         let (ledger, mut world, time) = (Ledger::new(), World::new(1), ClusterTime(1));
-        (1..=3).for_each(|node| world.upgrade(node, level.max(Level::THREE)));
+        (1..=3).for_each(|node| world.upgrade(node, level.max(Level::SEVEN)));
         let (pages, requests, minute, pages_read) = Default::default();
         let mut site = Self {
             ledger,
@@ -74,6 +76,7 @@ impl Site {
             minute,
             time,
             machine: "ws",
+            features: 0,
             project: "",
             idle_since: BTreeMap::new(),
             product: cad(),
@@ -84,6 +87,12 @@ impl Site {
         site.raise(level);
         site.license(terms);
         site
+    }
+
+    /// Returns a site whose ledger is empty, for a history that brings its own cluster.
+    pub(crate) fn unformed() -> Self {
+        let formed = Self::new(Level::LOWEST, crate::seats(1));
+        Self { ledger: Ledger::new(), pages: BTreeMap::new(), ..formed }
     }
 
     pub(crate) fn raise(&mut self, level: Level) {
@@ -165,6 +174,7 @@ impl Site {
         let requester = Requester { machine: Name::parse(self.machine).ok(), ..requester(user) };
         let mut options = vec![AcquireOption::Requester(requester), AcquireOption::Count(count)];
         options.extend(Name::parse(self.project).map(AcquireOption::Project));
+        options.extend((self.features != 0).then(|| AcquireOption::Features(vec![self.features])));
         self.apply(vec![match self.ledger.level() {
             Level::LOWEST => Command::Acquire(acquire),
             _ => Command::AcquireWith(AcquireWith { acquire, options }),

@@ -386,6 +386,7 @@ fn tokens_give_the_same_answers_and_figures_as_seats() {
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         play(seed, Level::FIVE);
         play(seed, Level::SIX);
+        play(seed, Level::SEVEN);
     }
 }
 

@@ -45,12 +45,14 @@ pub struct SeatRequest {
     pub former_token: u64,
     /// The caller is starting a program, and waits out the last minute of a grant freeze.
     pub start: bool,
+    /// Whether it replaces the lease of a running program; `None` if the caller does not say.
+    pub replaces: Option<bool>,
 }
 
 impl SeatRequest {
-    /// A request for these items, with every other field empty.
+    /// A program's own request for these items, with every other field empty.
     pub fn new(items: Vec<Item>) -> Self {
-        Self { items, ..Self::default() }
+        Self { items, replaces: Some(false), ..Self::default() }
     }
 
     /// Whether it has a field that feature level 2 does not know.
@@ -105,6 +107,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             paused,
             former_token,
             start,
+            replaces,
         } = request;
         let mut items = items.into_iter();
         let Item { product, count, version, lease, release_lock, features } =
@@ -139,6 +142,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             paused,
             former_token,
             start,
+            replaces,
         }
     }
 }
@@ -163,6 +167,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             paused,
             former_token,
             start,
+            replaces,
         } = message;
         let v1::AcquireRequest {
             lease,
@@ -194,6 +199,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             paused,
             former_token,
             start,
+            replaces,
         }
     }
 }

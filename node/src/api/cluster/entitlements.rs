@@ -3,7 +3,7 @@
 use ledger::Ledger;
 use ledger::command::{Command, NamedUser, Refusal, Requester, RuleRefusal, StartEmergency};
 use ledger::name::Name;
-use ledger::view::{Entitlement, Filter, Priced};
+use ledger::view::{Entitlement, Filter, Priced, Service};
 use license::addendum::Addendum;
 use license::model::Station;
 use license::product::LicenseId;
@@ -108,6 +108,7 @@ impl entitlements_server::Entitlements for Cluster {
             let users =
                 ledger.named_users(license, after.as_ref()).map(|(user, machines)| v2::NamedUser {
                     user: user.to_string(),
+                    last_use_ms: ledger.last_use(license, user).map(|date| date.0),
                     machines: machines
                         .iter()
                         .filter(|it| it.as_str() != ledger::view::CONTAINERS)
@@ -251,6 +252,7 @@ fn terms(license: &Entitlement) -> v2::LicenseTerms {
         prices,
         left_out: Vec::new(),
         units_missing: 0,
+        expired: license.service == Service::Expired,
         license: terms.license.to_string(),
         product: terms.pool().to_string(),
         display_name: terms.display_name(),

@@ -91,6 +91,7 @@ pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<P
     let requester = origin.requester(Some(request.requester))?;
     let features: Vec<_> =
         request.items.iter().chain(&request.alternatives).map(|it| it.features).collect();
+    let has_features = features.iter().any(|mask| *mask != 0);
     // The ledger recognizes a retry by a digest of these. Append new options; never reorder.
     let options = [
         lock.map(AcquireOption::ReleaseLock),
@@ -101,13 +102,14 @@ pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<P
         (request.borrow_ms > 0).then_some(AcquireOption::Borrow(request.borrow_ms)),
         origin::name("project", &request.project)?.map(AcquireOption::Project),
         (!choices.is_empty()).then_some(AcquireOption::Alternatives(choices)),
-        features.iter().any(|mask| *mask != 0).then_some(AcquireOption::Features(features)),
+        has_features.then_some(AcquireOption::Features(features)),
         (request.reclaim && request.borrow_ms == 0).then_some(AcquireOption::Reclaim),
         claim.map(Box::new).map(AcquireOption::Machine),
         (request.paused && request.borrow_ms == 0).then_some(AcquireOption::Paused),
         (request.former_token > 0)
             .then_some(AcquireOption::FormerToken(Token(request.former_token))),
         request.start.then_some(AcquireOption::Start),
+        request.replaces.filter(|_| has_features).map(AcquireOption::Replaces),
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());

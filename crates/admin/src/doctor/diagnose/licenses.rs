@@ -44,6 +44,8 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     summarize(
         faults
             .chain(all().filter_map(|it| Some((&it.license, expiring(it)?))))
+            .chain(all().filter_map(|it| Some((&it.license, units_expiring(it)?))))
+            .chain(all().filter_map(|it| Some((&it.license, users_without_place(it)?))))
             .chain(early.filter_map(|it| Some((&it.license, not_active(it)?)))),
     )
 }
@@ -78,15 +80,41 @@ pub fn is_about_terms(seen: &Observations, finding: &Finding) -> bool {
             && finding.about.starts_with(&format!("{} ({})", it.product, it.license))
     };
     matches!(finding.code, "LICENSE_EXPIRING" | "LICENSE_NOT_ACTIVE" | "LICENSE_NONE")
+        || matches!(finding.code, "UNITS_EXPIRING" | "USERS_WITHOUT_PLACE")
         || (finding.code.starts_with("LICENSE_") && seen.validity.iter().any(has_ended))
 }
 
-fn expiring(validity: &v2::Validity) -> Option<Finding> {
-    let end = validity.end_ms.filter(|_| validity.successors.is_empty())?;
-    if !(1..=EXPIRY_WARNING_MILLIS).contains(&end.saturating_sub(validity.date_ms?)) {
-        return None;
+/// Returns the last valid moment of a license that ends soon.
+fn near_end(validity: &v2::Validity) -> Option<String> {
+    let (end, date) = validity.end_ms.zip(validity.date_ms)?;
+    (1..=EXPIRY_WARNING_MILLIS).contains(&end.saturating_sub(date)).then(|| show_end(WallTime(end)))
+}
+
+/// A successor replaces a license's seats, but not its units.
+fn units_expiring(validity: &v2::Validity) -> Option<Finding> {
+    let v2::Validity { product, license, units_unused, .. } = validity;
+    let end = near_end(validity).filter(|_| *units_unused > 0)?;
+    let what = format!("{units_unused} unused units expire after {end}");
+    let advice = "use them by then, or ask the vendor to extend this license";
+    Some(Finding::warning("UNITS_EXPIRING", format!("{product} ({license})"), what, advice))
+}
+
+fn users_without_place(validity: &v2::Validity) -> Option<Finding> {
+    let v2::Validity { product, license, first_users_without_place: names, .. } = validity;
+    let mut what = format!("its successor has no place for the named users {}", names.join(", "));
+    if let more @ 1.. = (validity.users_without_place as usize).saturating_sub(names.len()) {
+        what = format!("{what} and {more} more");
     }
-    let mut what = format!("it expires after {}", show_end(WallTime(end)));
+    let advice = format!(
+        "buy more names, or run `trine license users remove {license} USER` for those who need none"
+    );
+    let about = format!("{product} ({license})");
+    (!names.is_empty()).then(|| Finding::warning("USERS_WITHOUT_PLACE", about, what, advice))
+}
+
+fn expiring(validity: &v2::Validity) -> Option<Finding> {
+    let end = near_end(validity).filter(|_| validity.successors.is_empty())?;
+    let mut what = format!("it expires after {end}");
     if let Some(why) = validity.pending.as_ref().and_then(why_inactive) {
         what = format!("{what}; its installed update {why}");
     }

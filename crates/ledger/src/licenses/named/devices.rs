@@ -10,10 +10,11 @@ use super::Window;
 use crate::command::{Refusal, RuleRefusal};
 use crate::ledger::Ledger;
 use crate::level::Level;
-use crate::limits::{DEVICE_CHANGES_MILLIS, DEVICE_CHANGES_PER_DEVICE};
+use crate::limits::{DEVICE_CHANGES_MILLIS, DEVICE_CHANGES_PER_DEVICE, DEVICE_UNUSED_MILLIS};
 use crate::machines::counted::{Counted, containers};
 use crate::name::Name;
 use crate::seats::checkout::Demand;
+use crate::time::wall::add_millis;
 
 /// How many leases under a user's name are read to find the machines in use.
 const LEASES_READ_MAX: usize = 1_024;
@@ -64,10 +65,13 @@ impl<'a> Devices<'a> {
         }
         let changes = self.count_change()?;
         let in_use: BTreeSet<_> = self.running().filter_map(|it| self.machine_of(it)).collect();
-        // The newest are replaced first. If the limit is above one, the first machine is never
-        // replaced, so that jobs which use up the changes cannot lock the user out of the desktop.
-        let others = others.into_iter().skip((limit > 1).into());
-        let idle = others.rev().filter(|it| !in_use.contains(it));
+        // Long-unused machines are replaced first, and then the newest. If the limit is above one,
+        // the first machine is otherwise never replaced, so that jobs which use up the changes
+        // cannot lock the user out of the desktop.
+        let unused = others.iter().copied().filter(|it| self.is_long_unused(it));
+        let newest = others.iter().copied().skip((limit > 1).into()).rev();
+        let idle = unused.chain(newest.filter(|it| !self.is_long_unused(it)));
+        let idle = idle.filter(|it| !in_use.contains(it));
         let idle: Vec<_> = idle.take(excess).cloned().collect();
         if idle.len() < excess {
             return Err(RuleRefusal::DevicesInUse { license, user, devices }.into());
@@ -83,6 +87,17 @@ impl<'a> Devices<'a> {
     ) -> Option<&'a Name> {
         let (own, host) = counted.map_or((machine, None), |it| (&it.machine, it.host.as_ref()));
         self.assigned().find(|known| *known == own || Some(*known) == host)
+    }
+
+    fn is_long_unused(&self, machine: &Name) -> bool {
+        let last = self.ledger.last_use_on(self.license, self.user, machine);
+        last.is_some_and(|last| Some(add_millis(last, DEVICE_UNUSED_MILLIS)) <= self.ledger.wall())
+    }
+
+    /// Returns the entry among the user's machines that a lease counts as.
+    pub(super) fn label_of(&self, demand: Demand<'_>) -> Option<Name> {
+        let is_container = demand.counted().is_some_and(|it| it.is_container);
+        self.machine_of(demand).cloned().or_else(|| is_container.then(containers))
     }
 
     fn machine_of(&self, demand: Demand<'_>) -> Option<&'a Name> {

@@ -58,6 +58,8 @@ pub(super) struct Seats {
     /// The machine and the station that each lease counts as, if not its own.
     counted: BTreeMap<Token, (Name, Name)>,
     payments: BTreeMap<Token, Vec<Payment>>,
+    /// Whether one license's overdraft leaves the regular seats of the others free (level 7).
+    has_own_overdrafts: bool,
     pub(super) live: BTreeMap<Token, Charged>,
     pub(super) report: Report,
 }
@@ -72,6 +74,7 @@ impl Seats {
             details: BTreeMap::new(),
             counted: BTreeMap::new(),
             payments: BTreeMap::new(),
+            has_own_overdrafts: false,
             live: opening,
             report: Report::default(),
         }
@@ -199,6 +202,7 @@ impl Seats {
                 }
                 known.units_used = *used;
             }
+            Detail::OwnOverdraft { .. } => self.has_own_overdrafts = true,
             Detail::UnitsCarriedOver { license, used } => {
                 let known = &mut self.license_mut(license)?.detail;
                 known.units_used = known.units_used.max(*used);
@@ -225,11 +229,11 @@ impl Seats {
         let pools = Vec::from_iter(pools.map(|it| (it.clone(), self.taken(it))));
         self.charge(seat.token, seat.into(), detail)?;
         self.report.granted += 1;
-        let is_overdraft = detail.is_some_and(|detail| detail.flags.overdraft);
+        let may_overdraw = self.has_own_overdrafts || detail.is_some_and(|it| it.flags.overdraft);
         for (product, before) in pools.into_iter().filter(|it| self.by_product.contains_key(&it.0))
         {
             let (taken, licensed) = (self.taken(&product), self.sum(&product, LicenseUse::seats));
-            let limit = if is_overdraft { self.sum(&product, LicenseUse::limit) } else { licensed };
+            let limit = if may_overdraw { self.sum(&product, LicenseUse::limit) } else { licensed };
             // In an account each license counts alone, which `charge` has checked.
             if let Some(licensed) = limit.filter(|_| product.account().is_none())
                 && taken > before

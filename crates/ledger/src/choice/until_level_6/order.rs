@@ -10,7 +10,7 @@ use license::product::{LicenseId, ProductName, WallTime};
 use license::terms::Feature;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{LeaseId, Refusal};
+use crate::command::LeaseId;
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::seats::admission::{Blocked, Line};
@@ -23,7 +23,7 @@ use crate::state::index::Index;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FeatureUse {
     /// The bits that requests have asked for.
-    named: u32,
+    pub(in crate::choice) named: u32,
     /// Whether a program that asked for no bits may have lost its lease.
     has_lost_lease: bool,
 }
@@ -50,7 +50,7 @@ struct Scarcity {
 ///
 /// Licenses that cover the fewest versions come first, then those that expire soonest. From
 /// level 4, trials come after all others.
-pub(crate) fn by_expiry(state: &State, id: LicenseId) -> Option<impl Ord + use<>> {
+pub(in crate::choice) fn by_expiry(state: &State, id: LicenseId) -> Option<impl Ord + use<>> {
     let terms = state.licenses.get(&id)?.current.license.terms();
     let is_last = state.scalars.level >= Level::FOUR && terms.model().trial;
     let versions = VersionLimit::from(terms.version_max);
@@ -67,25 +67,23 @@ fn is_upgrade(feature: &Feature, other: &Feature, named: u32) -> bool {
 }
 
 impl State {
-    fn feature_use(&self, pool: &ProductName) -> FeatureUse {
+    pub(in crate::choice) fn feature_use(&self, pool: &ProductName) -> FeatureUse {
         self.tagged.feature_use.get(pool).copied().unwrap_or_default()
     }
 }
 
 impl Index {
-    /// Orders a pool's licenses. Returns whether that changed anything.
-    pub(crate) fn sort_pool(&mut self, state: &State, name: &ProductName) -> bool {
-        let Some(pool) = self.pools.get(name).filter(|it| it.licenses.len() > 1) else {
-            return false;
-        };
-        let mut licenses = pool.licenses.clone();
+    /// Sorts a pool's licenses in the order in which they are used.
+    pub(in crate::choice) fn sort_for_use(
+        &self,
+        state: &State,
+        name: &ProductName,
+        licenses: &mut Vec<LicenseId>,
+    ) {
         licenses.sort_by_cached_key(|id| by_expiry(state, *id));
         if state.scalars.level >= Level::SIX {
-            licenses = self.by_scarcity(state, &licenses, state.feature_use(name).named);
+            *licenses = self.by_scarcity(state, licenses, state.feature_use(name).named);
         }
-        let is_changed = licenses != pool.licenses;
-        self.pools.entry(name.clone()).and_modify(|pool| pool.licenses = licenses);
-        is_changed
     }
 
     /// Sorts licenses stably by scarcity. A license that is an upgrade (`is_upgrade`) of later,
@@ -123,7 +121,7 @@ impl Index {
 
 impl Ledger {
     /// Returns whether seats of the license `earlier` should be used before those of `license`.
-    pub(crate) fn is_used_before(
+    pub(super) fn is_used_before(
         &self,
         pool: &Pool,
         earlier: LicenseId,
@@ -139,7 +137,7 @@ impl Ledger {
     }
 
     /// Remembers the feature bits of a request that is granted, or could be by waiting.
-    pub(crate) fn note_features(
+    pub(in crate::choice) fn note_named_bits(
         &mut self,
         lines: &[Line],
         blocked: Option<&Blocked>,
@@ -148,10 +146,7 @@ impl Ledger {
         if self.level() < Level::SIX || blocked.is_some_and(|it| !it.may_wait) {
             return;
         }
-        let is_short = blocked.is_some_and(|it| match &it.refusal {
-            Refusal::Rule(rule) => rule.is_shortage(),
-            other => matches!(other, Refusal::NoSeatFree { .. }),
-        });
+        let is_short = blocked.is_some_and(Blocked::found_no_seat);
         for wanted in lines.iter().map(|it| &it.wanted).filter(|it| it.features != 0) {
             for name in wanted.pools() {
                 if self.names_new_bits(name, wanted.features, is_short) {
@@ -181,14 +176,14 @@ impl Ledger {
     }
 
     /// Records that a lease is about to expire, if its program asked for no feature bits.
-    pub(crate) fn note_expiry(&mut self, id: LeaseId) {
+    pub(in crate::choice) fn note_expiring_lease(&mut self, id: LeaseId) {
         let wanted = self.state.demand(id).map(|it| it.wanted);
         let lost = wanted.filter(|it| it.features == 0 && it.checkout().lingering.is_none());
         self.note_lost_lease(lost.into_iter().flat_map(WantedSeats::pools).cloned().collect());
     }
 
     /// Records that every pool may have lost a lease, after a restore or a raise of the level.
-    pub(crate) fn note_lost_leases(&mut self) {
+    pub(in crate::choice) fn note_lost_leases(&mut self) {
         self.note_lost_lease(self.index.pools.keys().cloned().collect());
     }
 
@@ -205,7 +200,7 @@ impl Ledger {
     }
 
     /// Sorts every pool by scarcity, when the cluster is raised to level 6.
-    pub(crate) fn begin_scarcity_order(&mut self, entry: &mut Entry) {
+    pub(in crate::choice) fn begin_scarcity_order(&mut self, entry: &mut Entry) {
         if self.state.scalars.counters.expired > 0 {
             self.note_lost_leases();
         }
