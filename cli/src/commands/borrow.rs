@@ -1,6 +1,6 @@
 //! `trine borrow` and `trine return`: seats for use without a network.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use admin::connection::{self, Connection};
 use admin::report;
@@ -13,6 +13,7 @@ use launcher::connect::Pinned;
 use license::product::WallTime;
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::Instant;
 use trine_client::borrow::{self, BorrowError, Borrowed, Store};
 
 use super::Call;

@@ -153,9 +153,7 @@ impl Search<'_> {
                                 .causes
                                 .extend(cause.clone().map(|cause| (line, index, cause)));
                         }
-                        (None, Ok(offer))
-                            if self.constraints.admits_offer(index, &offer, item.count) =>
-                        {
+                        (None, Ok(offer)) if self.constraints.admits_offer(&offer, item.count) => {
                             inventory.offers[line].push((index, offer));
                         }
                         (None, Ok(_)) => {}
@@ -170,7 +168,7 @@ impl Search<'_> {
                 let rests = offers_beyond(&*self.sources.all[index], &request, &borrow).await;
                 let is_allowed = |offer: &Offer| {
                     !rejected.iter().any(|it| (it.0, it.1, &it.2) == (line, index, offer))
-                        && self.constraints.admits_offer(index, offer, item.count)
+                        && self.constraints.admits_offer(offer, item.count)
                 };
                 inventory.offers[line]
                     .extend(rests.into_iter().filter(is_allowed).map(|it| (index, it)));

@@ -44,6 +44,9 @@ type GroupKey<'a> = (Option<&'a Feature>, Option<Root>);
 /// Returns whether the seats taken so far are within some limits.
 type Allows<'a> = &'a dyn Fn(&Parts) -> bool;
 
+/// The same for a search that may still change its order.
+type Filter<'f, 'a> = &'f dyn Fn(&Search<'a>, &Parts) -> bool;
+
 impl<'a> Search<'a> {
     pub(super) fn new(ledger: &'a Ledger, pool: &'a Pool, need: Need<'a>) -> Self {
         let demand = need.demand;
@@ -176,11 +179,7 @@ impl<'a> Search<'a> {
     ///
     /// A result on several licenses may take a name, or shorten the borrow, for only some of its
     /// seats. That costs as much as for all of them, so the licenses are then ranked again.
-    fn place(
-        &mut self,
-        claims: &Claims,
-        allows: Option<&dyn Fn(&Self, &Parts) -> bool>,
-    ) -> Option<Parts> {
+    fn place(&mut self, claims: &Claims, allows: Option<Filter<'_, 'a>>) -> Option<Parts> {
         let mut parts = self.take_free(claims, allows)?;
         for _ in 0..REPEATS_MAX {
             let ranks = || parts.iter().map(|(at, _)| &self.ranked[*at]);
@@ -203,11 +202,7 @@ impl<'a> Search<'a> {
         Some(parts)
     }
 
-    fn take_free(
-        &self,
-        claims: &Claims,
-        allows: Option<&dyn Fn(&Self, &Parts) -> bool>,
-    ) -> Option<Parts> {
+    fn take_free(&self, claims: &Claims, allows: Option<Filter<'_, 'a>>) -> Option<Parts> {
         let ledger = self.ledger;
         // If a license lacks only the term's signature, wait for it instead of overdrawing.
         let is_unsigned =
