@@ -112,11 +112,12 @@ def test_a_paused_job_moves_to_fewer_features_if_it_named_its_own(server, networ
     jobs = {name: start(server, name, env, "fem", *wish) for name, wish in wishes.items()}
     assert len(server.holders()) == len(jobs)
     network.is_down = True
-    for name in ("named", "both", "reacquiring"):
+    for name in ("named", "both"):
         eventually(lambda name=name: has_said(jobs[name], "continuing the job"))
     time.sleep(3)
-    assert [name for name, job in jobs.items() if job.is_stopped()] == ["plain", "demanding"]
-    assert len(second.holders()) == 3
+    paused = [name for name, job in jobs.items() if job.is_stopped()]
+    assert paused == ["reacquiring", "plain", "demanding"]
+    assert len(second.holders()) == 2
 
 
 def test_the_desktop_is_told_of_a_pause_and_of_its_end(server, network):

@@ -101,6 +101,18 @@ class TestMaintenance(OnOwnCluster):
         expect(tab.locator("#window")).to_contain_text("No window is open")
 
 
+def test_the_report_names_the_license_that_is_short(tab, cluster):
+    cluster.license("studio", "--tmr-id", 1, "--seats", 4, "--feature-map", 1)
+    premium = cluster.license("studio", "--tmr-id", 2, "--seats", 1, "--feature-map", 3)["license"]
+    for user, code in (("ann", 0), ("bo", 3), ("cy", 3)):
+        cluster.run("acquire", "studio", "--features", 2, "--user", user, code=code)
+    tab.goto("/reports?product=studio")
+    expect(tab.locator("#by-product")).to_contain_text("2 short on a license")
+    rows = [re.compile(f"{premium}.*2 short", re.S), re.compile("4 spare")]
+    expect(tab.locator("#by-license tbody tr")).to_have_text(rows)
+    inspect(tab, "reports-by-license")
+
+
 def test_named_users_emergency_mode_and_removal(tab, cluster):
     cluster.license("mesh", "--seats", 1, "--named-users", 1, "--allow-emergency")
     tab.goto("/licenses")

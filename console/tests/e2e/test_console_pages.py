@@ -208,7 +208,7 @@ def test_reports_show_demand_and_export_csv(tab, cluster):
     expect(tab.locator("#by-group")).to_contain_text("design")
     expect(tab.locator(".heat-5").first).to_have_text("2")
     views = {"user": "'=1+1", "group": "design"}
-    others = ("product", "project", "machine", "month", "denial", "hour", "time")
+    others = ("product", "license", "project", "machine", "month", "denial", "hour", "time")
     for view, cell in (views | dict.fromkeys(others, "mesh")).items():
         rows = csv.reader(download(tab, f"CSV by {view}").read_text().splitlines())
         assert any(cell in row for row in rows), view
