@@ -55,6 +55,8 @@ pub(super) enum CurrentSource {
     Asked,
     /// It is asked, and its error is the result if no source grants the request.
     Decides,
+    /// Like `Decides`, and its grant may have other features, as its renewals may.
+    Replaces,
 }
 
 /// The state of a program that had a seat before a restore. It has priority over new programs.
@@ -71,20 +73,24 @@ impl Constraints {
         self.current == Some((source, current))
     }
 
-    fn admits(&self, (map, text): (u32, &str), is_trial: bool) -> bool {
-        let keeps =
-            |old: &Feature| old.map & !map == 0 && (old.text.is_empty() || old.text == text);
-        self.feature.as_ref().is_none_or(keeps) && !(is_trial && self.without_trials)
+    pub(super) fn feature_at(&self, source: usize) -> Option<&Feature> {
+        self.feature.as_ref().filter(|_| !self.treats(source, CurrentSource::Replaces))
     }
 
-    pub(super) fn admits_offer(&self, offer: &Offer, count: u32) -> bool {
+    fn admits(&self, source: usize, (map, text): (u32, &str), is_trial: bool) -> bool {
+        let keeps =
+            |old: &Feature| old.map & !map == 0 && (old.text.is_empty() || old.text == text);
+        self.feature_at(source).is_none_or(keeps) && !(is_trial && self.without_trials)
+    }
+
+    pub(super) fn admits_offer(&self, source: usize, offer: &Offer, count: u32) -> bool {
         let is_ending = offer.remaining.is_some_and(|remaining| remaining <= BORROW_SWITCH_LEAD);
-        self.admits((offer.feature.map, &offer.feature.text), offer.is_trial)
+        self.admits(source, (offer.feature.map, &offer.feature.text), offer.is_trial)
             && !(self.current.is_some() && (is_ending || offer.count < count))
     }
 
-    pub(super) fn admits_grant(&self, held: &Held) -> bool {
-        self.admits((held.grant.feature_map, &held.grant.feature_text), held.is_trial())
+    pub(super) fn admits_grant(&self, source: usize, held: &Held) -> bool {
+        self.admits(source, (held.grant.feature_map, &held.grant.feature_text), held.is_trial())
     }
 }
 

@@ -494,6 +494,11 @@ impl Plan {
         };
         let reacquires = state.rules.reacquires || state.rules.recovery == Recovery::Forever;
         let may_lose_features = (pauses && reacquires) || state.accepts_other_features;
+        // A program that named no features relies on those of its grant.
+        let replaces = match state.request.items[0].features {
+            0 => CurrentSource::Decides,
+            _ => CurrentSource::Replaces,
+        };
         let current = match after_end {
             _ if !is_server => CurrentSource::Asked,
             // The agent moves this lease only to the same features, but a new one to any.
@@ -502,15 +507,16 @@ impl Plan {
             None if state.is_refused_by_ledger() => CurrentSource::Asked,
             // In an outage, the renewals detect when the server is back.
             None | Some(AfterEnd::Lost | AfterEnd::Notice) => CurrentSource::Skipped,
-            Some(AfterEnd::FollowRestore)
-                if restore_priority != Some(RestorePriority::Paused)
-                    && state.held.hold.is_safe(now) =>
-            {
-                CurrentSource::Asked
-            }
-            Some(AfterEnd::Retry | AfterEnd::Recover | AfterEnd::FollowRestore) => {
+            Some(AfterEnd::Retry) => CurrentSource::Decides,
+            Some(AfterEnd::Recover) if state.is_vacant || self.pause.is_some() => {
                 CurrentSource::Decides
             }
+            Some(AfterEnd::Recover) => replaces,
+            Some(AfterEnd::FollowRestore) if restore_priority == Some(RestorePriority::Paused) => {
+                CurrentSource::Decides
+            }
+            Some(AfterEnd::FollowRestore) if state.held.hold.is_safe(now) => CurrentSource::Asked,
+            Some(AfterEnd::FollowRestore) => replaces,
         };
         let grant = &state.held.grant;
         let feature = Feature { map: grant.feature_map, text: grant.feature_text.clone() };

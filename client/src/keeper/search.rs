@@ -153,7 +153,9 @@ impl Search<'_> {
                                 .causes
                                 .extend(cause.clone().map(|cause| (line, index, cause)));
                         }
-                        (None, Ok(offer)) if self.constraints.admits_offer(&offer, item.count) => {
+                        (None, Ok(offer))
+                            if self.constraints.admits_offer(index, &offer, item.count) =>
+                        {
                             inventory.offers[line].push((index, offer));
                         }
                         (None, Ok(_)) => {}
@@ -168,7 +170,7 @@ impl Search<'_> {
                 let rests = offers_beyond(&*self.sources.all[index], &request, &borrow).await;
                 let is_allowed = |offer: &Offer| {
                     !rejected.iter().any(|it| (it.0, it.1, &it.2) == (line, index, offer))
-                        && self.constraints.admits_offer(offer, item.count)
+                        && self.constraints.admits_offer(index, offer, item.count)
                 };
                 inventory.offers[line]
                     .extend(rests.into_iter().filter(is_allowed).map(|it| (index, it)));
@@ -231,7 +233,7 @@ impl Search<'_> {
         mut params: AcquireParams,
     ) -> Result<Vec<Found>, AcquireError> {
         let (request, kind) = (Arc::clone(&params.request), self.sources.all[source].kind());
-        if let (Some(feature), Kind::Server) = (&self.constraints.feature, kind) {
+        if let (Some(feature), Kind::Server) = (self.constraints.feature_at(source), kind) {
             Arc::make_mut(&mut params.request).items[0].features |= feature.map;
         }
         if let Some((current, _)) = self.constraints.current {
@@ -248,7 +250,7 @@ impl Search<'_> {
             Some(answers) => Box::pin(dry_run(target, &params, Some((&*answers, source)))).await?,
             None => target.take(params).await?,
         };
-        if !leases.iter().all(|held| self.constraints.admits_grant(held)) {
+        if !leases.iter().all(|held| self.constraints.admits_grant(source, held)) {
             // A lease with a chosen id may be in use by an earlier copy of the request.
             if self.params.lease.is_none() {
                 self.release_unused(leases).await;
@@ -435,12 +437,13 @@ impl Search<'_> {
             error.reason().is_outage() && !self.sources.all[*source].is_wrong_guess()
         });
         sort_by_key(&mut errors, |(source, error)| {
-            let decides = self.constraints.treats(*source, CurrentSource::Decides);
+            let decides = [CurrentSource::Decides, CurrentSource::Replaces]
+                .map(|it| self.constraints.treats(*source, it));
             let reason = error.reason();
             let is_absent = self.sources.all[*source].is_wrong_guess();
             (
                 is_absent,
-                !decides,
+                !decides.contains(&true),
                 keeps_searching && !order::is_transient(reason),
                 error
                     .failure()

@@ -1,6 +1,6 @@
 //! Computes when a product's seats end, and which installed licenses replace them.
 //!
-//! Product listings and renewal warnings both use this, so they agree. No grant depends on it.
+//! Product listings and renewal warnings both use this, so they agree.
 
 use crate::model::{DAY_MS, Model};
 use crate::product::{LicenseId, WallTime};
@@ -148,19 +148,26 @@ fn can_replace(new: &Terms, old: &Terms) -> bool {
     let devices = |model: &Model| model.named_users.map(|it| it.devices);
     let keeps_price = |(product, price)| new.price(product).is_some_and(|it| it <= price);
     new.name == old.name
-        && old.feature.map & !new.feature.map == 0
-        && (old.feature.text.is_empty() || new.feature.text == old.feature.text)
+        && runs_as_much(new, old)
         && (counts_alike || new.counting == Counting::Unlimited)
-        && is_at_least(new.version_max, old.version_max)
-        && is_at_least(after.maintenance_until, before.maintenance_until)
         && is_at_least(after.usage_period_ms, before.usage_period_ms)
         && is_at_least(names(&after), names(&before))
         && is_at_least(devices(&after), devices(&before))
         && after.borrow_max_ms >= before.borrow_max_ms
         && (after.units.is_some() || before.units.is_none())
         && (after.devices.is_some() || before.devices.is_none())
-        && (before.trial || !after.trial)
         && old.prices().into_iter().all(keeps_price)
+}
+
+/// Returns whether a seat of `new` runs every program that a seat of `old` does. The ledger moves
+/// borrows by this rule, so a change needs a feature level.
+pub fn runs_as_much(new: &Terms, old: &Terms) -> bool {
+    let (after, before) = (new.model(), old.model());
+    old.feature.map & !new.feature.map == 0
+        && (old.feature.text.is_empty() || new.feature.text == old.feature.text)
+        && is_at_least(new.version_max, old.version_max)
+        && is_at_least(after.maintenance_until, before.maintenance_until)
+        && (before.trial || !after.trial)
 }
 
 /// Returns whether the limit `new` is at least as high as `old`. `None` means no limit.

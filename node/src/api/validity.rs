@@ -18,6 +18,7 @@ pub(super) struct Reader {
     /// For products with an expired license: whether another is active.
     has_active: BTreeMap<ProductName, bool>,
     successions: BTreeMap<ProductName, Succession>,
+    without_place: BTreeMap<ProductName, BTreeMap<LicenseId, Vec<Name>>>,
 }
 
 impl Reader {
@@ -25,11 +26,8 @@ impl Reader {
         let license = ledger.entitlement(id)?;
         let (date, current) = (ledger.date_of(id.firm), current(ledger, &license));
         let pending = pending(ledger, &license);
-        let without_place = ledger.users_without_place(id);
         Some(Validity {
             units_unused: license.model.units.unwrap_or(0).saturating_sub(license.units_used),
-            users_without_place: without_place.len() as u32,
-            first_users_without_place: without_place.iter().take(20).map(Name::to_string).collect(),
             license: id.to_string(),
             product: license.terms.pool().to_string(),
             date_ms: date.map(|date| date.0),
@@ -46,6 +44,19 @@ impl Reader {
             },
             current: Some(current),
             pending,
+            ..Validity::default()
+        })
+    }
+
+    /// Also looks for named users without a place, which takes time.
+    pub(super) fn read_all(&mut self, ledger: &Ledger, id: LicenseId) -> Option<Validity> {
+        let pool = self.without_place.entry(ledger.entitlement(id)?.terms.pool());
+        let users = pool.or_insert_with_key(|it| ledger.users_without_place(it)).remove(&id);
+        let users = users.unwrap_or_default();
+        Some(Validity {
+            users_without_place: users.len() as u32,
+            first_users_without_place: users.iter().take(20).map(Name::to_string).collect(),
+            ..self.read(ledger, id)?
         })
     }
 

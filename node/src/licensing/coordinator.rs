@@ -282,7 +282,7 @@ fn join(
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::array;
 
     use license::container::Container;
@@ -305,7 +305,7 @@ mod tests {
         term: 7,
     };
 
-    fn terms() -> Terms {
+    pub(crate) fn terms() -> Terms {
         Terms {
             license: NEED.license,
             serial: NEED.serial,

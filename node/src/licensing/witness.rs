@@ -28,7 +28,7 @@ pub(crate) use self::confirm::STAMP_AGE_MILLIS_MAX;
 use self::confirm::{Facts, lease_of};
 pub(super) use self::confirm::{checkout, subject};
 use self::devices::DeviceRound;
-use self::vouched::SignedProofs;
+use self::vouched::{Borrow, SignedProofs};
 use super::prover::NotProved;
 use super::shares::{self, Opened, RevisionId, Shares, decode, encode};
 use crate::base::clock::Clock;
@@ -150,7 +150,13 @@ impl Witness {
             let usable_ms = claim.deadline_ms.saturating_sub(claim.stamp_ms) / 10 * 9;
             let (mut proofs, now) = (lock(&self.signed_proofs), self.clock.boot());
             proofs.expire(now);
-            proofs.admit(&charges, claim.release_lock, now + Duration::from_millis(usable_ms))
+            let borrow = claim.checkout.borrowed.then(|| {
+                let terms = signing.license.terms();
+                let (product, seats) = claim.granted(terms);
+                Borrow { root: signing.root, terms: terms.clone(), product: product.into(), seats }
+            });
+            let end = now + Duration::from_millis(usable_ms);
+            proofs.admit(&charges, (claim.release_lock, end), borrow)
         })
     }
 

@@ -51,7 +51,9 @@ fn named_users_and_their_devices_are_limited() {
     assert_eq!(site.refusal("acquire named --user carol"), "NAMED_USERS_FULL");
     assert_eq!(site.refusal("acquire named --user="), "IDENTITY_REQUIRED");
     let users = &site.json("license users list named")["users"];
-    assert_eq!(users[1], json!({ "user": "bob", "machines": ["a", "b", "c"] }));
+    assert_eq!(users[1]["user"], "bob");
+    assert_eq!(users[1]["machines"], json!(["a", "b", "c"]));
+    assert!(users[1]["last_use"].is_string());
 
     site.caller().refused(2, &words("license users remove named bob")).says(&["--yes"]);
     assert_eq!(site.json("license users remove named Bob --yes")["removed"], true);

@@ -250,6 +250,13 @@ impl Lease for LocalLease {
             Ok(renewed) if is_emergency(&held) && !is_emergency(&renewed) => {
                 Err(refused(Reason::LicenseGone, "emergency mode has ended"))
             }
+            // A program that named no features relies on those of its grant.
+            Ok(renewed)
+                if self.request.items[0].features == 0
+                    && held.grant.feature_map & !renewed.grant.feature_map != 0 =>
+            {
+                Err(refused(Reason::LicenseGone, "an update has removed features of this seat"))
+            }
             renewed => renewed.map(Some),
         }))
     }

@@ -1,6 +1,7 @@
 //! What a request or a running lease needs, and which licenses suit that.
 
 use license::product::LicenseId;
+use license::succession::runs_as_much;
 
 use super::rank::Preferences;
 use crate::auth::firm::Root;
@@ -98,7 +99,13 @@ impl<'a> Need<'a> {
         (_, part): Payer<'_>,
         to: LicenseId,
     ) -> bool {
-        let text = |id| ledger.known_license(id).map(|it| &it.current.license.terms().feature.text);
+        let terms = |id| ledger.known_license(id).map(|it| it.current.license.terms());
+        let text = |id| terms(id).map(|it| &it.feature.text);
+        // A borrow's earlier proof stays valid, so the new license must count all that it allows.
+        let covers = |(id, _)| terms(to).zip(terms(id)).is_some_and(|it| runs_as_much(it.0, it.1));
+        if lease.is_borrowed() && !lease.parts().all(covers) {
+            return false;
+        }
         // A program that named no features has read the text of its grant, or of a renewal.
         let read = Some(&lease.grant.feature.text).filter(|it| !it.is_empty());
         let keeps_text = (lease.wanted.features != 0 && !lease.is_borrowed())
@@ -108,7 +115,7 @@ impl<'a> Need<'a> {
         let keeps_unit = lease.wanted.stated_price() == 1 || part.payment.is_some();
         let keeps_proofs = part.checkout().release_lock.is_none()
             || keeps_unit && ledger.license_root(to) == self.root;
-        // A lease of several seats may leave some where they are.
-        keeps_text && keeps_proofs && (to != lease.charged || part.checkout().count > 1)
+        // A lease of several seats or tokens may leave some where they are.
+        keeps_text && keeps_proofs && (to != lease.charged || part.count() > 1)
     }
 }

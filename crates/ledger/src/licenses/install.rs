@@ -131,7 +131,7 @@ impl Ledger {
         self.index.watch.schedule(&self.state);
         // `Expired` is the closest status that level-1 readers of the history can decode.
         entry.note(Fact::ServiceChanged { license, service: Service::Expired });
-        self.follow_names(license, entry);
+        self.follow_names(&[license], entry);
         Ok(())
     }
 

@@ -245,11 +245,11 @@ impl Ledger {
     ) -> Result<(), Refusal> {
         let NamedUser { license, by, .. } = body.clone();
         let user = self.normalized_user(&body.user);
-        let limit = self.users_sold(license)?.max(NAMED_REMOVALS_MIN);
+        self.users_sold(license)?;
         let Some(assignment) = self.assignment(license, &user) else { return Ok(()) };
         // Removing a user who never used the license only corrects a mistake, so it is not counted.
         if !assignment.machines.is_empty() {
-            self.count_removal(license, limit)?;
+            self.count_removal(license)?;
         }
         let pool = self.terms(license).and_then(|terms| self.index.pools.get(&terms.pool()));
         let leases = pool.into_iter().flat_map(|pool| pool.leases.values());
@@ -267,7 +267,8 @@ impl Ledger {
         Ok(())
     }
 
-    fn count_removal(&mut self, license: LicenseId, limit: u32) -> Result<(), Refusal> {
+    fn count_removal(&mut self, license: LicenseId) -> Result<(), Refusal> {
+        let limit = self.users_sold(license)?.max(NAMED_REMOVALS_MIN);
         let removals = self.state.used(license).removals;
         let removals = removals
             .count(self.clock(), limit, NAMED_REMOVALS_MILLIS)

@@ -101,7 +101,9 @@ impl Ledger {
             }
             let Some(installed) = self.state.licenses.get(&id) else { continue };
             let status = self.state.status(&installed.current);
-            if self.index.status.get(&id).is_none_or(|known| known.service != status.service) {
+            let before = self.index.status.get(&id).map(|known| known.service);
+            let differs = |it| (before == Some(it)) != (status.service == it);
+            if before.is_none() || differs(Service::NotYetActive) || differs(Service::Expired) {
                 changed.push(id);
             }
             self.record_status(id, status, entry);
@@ -109,7 +111,7 @@ impl Ledger {
         }
         self.index.watch.schedule(&self.state);
         self.mark_surplus(&in_force);
-        changed.into_iter().chain(in_force).for_each(|id| self.follow_names(id, entry));
+        self.follow_names(&[changed, in_force].concat(), entry);
     }
 
     fn record_status(&mut self, id: LicenseId, status: LicenseStatus, entry: &mut Entry) {

@@ -78,7 +78,10 @@ impl Ledger {
             let demand = lease.wanted.by(subject);
             ledger.check_unborrowed(demand, placement.parts(demand.count()))?;
             let left = placement.licenses().filter_map(|id| ledger.borrowable_ms(id));
-            lasts_ms = left.fold(period_ms, u64::min);
+            // The move may start a usage period.
+            let periods =
+                placement.licenses().filter_map(|id| ledger.rules(id)?.model.usage_period_ms);
+            lasts_ms = left.chain(periods).fold(period_ms, u64::min);
             // The borrow's present proof must not outlast the licenses that count it.
             let held_ms = lease.deadline.millis_since(ledger.clock());
             let gains = lasts_ms > held_ms && lasts_ms > *staying_ms.as_ref().unwrap_or(&0);

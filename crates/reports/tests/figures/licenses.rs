@@ -110,7 +110,8 @@ fn each_license_has_its_own_overdraft_from_the_raise_on() {
     site.at(2 * HOUR).raise(Level::SEVEN);
     site.at(5 * HOUR).features = 0;
     site.ask("cy", 5);
-    site.at(4 * DAY).audit();
+    site.at(4 * DAY).ask("dee", 9);
+    site.audit();
     assert_eq!(signed(site, 0..1), before);
     assert_eq!(signed(site, 0..5), [(2, 6)]);
     assert_eq!(signed(site, 0..6), [(1, 1), (2, 8)]);

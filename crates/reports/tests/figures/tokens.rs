@@ -317,7 +317,12 @@ fn play(seed: u64, level: Level) {
     let dice = &mut Dice(ChaCha20Rng::seed_from_u64(seed));
     let mut sale = Sale::new(dice);
     let base = with_model(terms("base", 4, 1, 1, 3), |it| it.borrow_max_ms = Some(30_000));
-    let kinds = 0..2 + usize::from(sale.fits_two_licenses());
+    // From level 7 each license has its own overdraft, so two differ from one, also for seats.
+    let has_mix = sale.fits_two_licenses() && (level < Level::SEVEN || sale.model.overdraft == 0);
+    if !has_mix {
+        sale.apart = 0;
+    }
+    let kinds = 0..2 + usize::from(has_mix);
     let mut sites = Vec::from_iter(kinds.map(|_| Site::new(level, base.clone())));
     let (mut log, mut last) = (vec![format!("seed {seed}, {level:?}: {sale:?}")], 0);
     for step in 1..=200 {

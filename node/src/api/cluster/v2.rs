@@ -56,7 +56,7 @@ impl cluster_server::Cluster for Cluster {
     ) -> Result<Response<v2::ListValidityReply>, Status> {
         self.operator(&request)?;
         let mut reader = validity::Reader::default();
-        let show = |ledger: &Ledger, id: &LicenseId| reader.read(ledger, *id);
+        let show = |ledger: &Ledger, id: &LicenseId| reader.read_all(ledger, *id);
         let (_, licenses, next) = self.list(request.into_inner().page, show).await?;
         Ok(Response::new(v2::ListValidityReply { licenses, next }))
     }

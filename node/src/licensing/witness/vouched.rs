@@ -5,9 +5,12 @@
 //! clock and on release keys, which a leader cannot forge.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use license::product::{FirmCode, LicenseId, ProductCode, TmrId};
+use license::succession::runs_as_much;
+use license::terms::Terms;
 use sha2::{Digest, Sha256};
 
 /// A license, and the digest of its root.
@@ -18,10 +21,37 @@ type Lock = [u8; 32];
 /// Invariant: `proofs` and `by_end` hold the same entries, and `totals` sums their seats.
 #[derive(Debug, Default)]
 pub(super) struct SignedProofs {
-    /// The latest end of a lock's proofs on a license, and the most seats that one took.
-    proofs: BTreeMap<(Lock, RootedLicense), (Duration, u64)>,
+    proofs: BTreeMap<(Lock, RootedLicense), Counted>,
     by_end: BTreeSet<(Duration, (Lock, RootedLicense))>,
     totals: BTreeMap<RootedLicense, u64>,
+}
+
+/// A lock's proofs on one license.
+#[derive(Debug)]
+struct Counted {
+    /// Their latest end.
+    end: Duration,
+    /// The most seats that one took.
+    seats: u64,
+    /// A borrow that covers them all, if there is one.
+    borrow: Option<Arc<Borrow>>,
+}
+
+/// What the proof of a borrow lets its machine run.
+#[derive(Debug)]
+pub(super) struct Borrow {
+    pub(super) root: [u8; 32],
+    pub(super) terms: Terms,
+    pub(super) product: String,
+    pub(super) seats: u32,
+}
+
+fn covers(one: &Option<Arc<Borrow>>, other: &Option<Arc<Borrow>>) -> bool {
+    one.as_ref().zip(other.as_ref()).is_some_and(|(one, other)| {
+        (one.root, &one.product) == (other.root, &other.product)
+            && one.seats >= other.seats
+            && runs_as_much(&one.terms, &other.terms)
+    })
 }
 
 /// The seats that one proof takes from one license.
@@ -35,33 +65,53 @@ pub(super) struct Charge {
 impl SignedProofs {
     /// Counts all charges until `end`. Counts none and returns `false` if one would add seats
     /// beyond its limit.
-    pub(super) fn admit(&mut self, charges: &[Charge], lock: Lock, end: Duration) -> bool {
+    ///
+    /// An extension may move a borrow to other licenses. Its proof replaces the lock's earlier ones
+    /// that it covers and outlasts, because a lock has one holder.
+    pub(super) fn admit(
+        &mut self,
+        charges: &[Charge],
+        (lock, end): (Lock, Duration),
+        borrow: Option<Borrow>,
+    ) -> bool {
         let fits = charges.iter().all(|charge| {
             let total = self.totals.get(&charge.license).copied().unwrap_or(0);
-            let counted = self.proofs.get(&(lock, charge.license)).map_or(0, |(_, count)| *count);
+            let counted = self.proofs.get(&(lock, charge.license)).map_or(0, |it| it.seats);
             charge.seats <= counted || total - counted + charge.seats <= charge.limit
         });
         if !fits {
             return false;
         }
+        let borrow = borrow.map(Arc::new);
+        if borrow.is_some() {
+            self.remove_of_lock(lock, |it| it.end <= end && covers(&borrow, &it.borrow));
+        }
         for charge in charges {
             let key = (lock, charge.license);
-            let (earlier_end, earlier_count) = self.remove(key).unwrap_or_default();
-            let (end, count) = (earlier_end.max(end), earlier_count.max(charge.seats));
-            self.proofs.insert(key, (end, count));
-            self.by_end.insert((end, key));
-            *self.totals.entry(charge.license).or_default() += count;
+            let counted = match self.remove(key) {
+                None => Counted { end, seats: charge.seats, borrow: borrow.clone() },
+                Some(earlier) => Counted {
+                    end: earlier.end.max(end),
+                    seats: earlier.seats.max(charge.seats),
+                    borrow: earlier.borrow.clone().filter(|_| covers(&earlier.borrow, &borrow)),
+                },
+            };
+            self.by_end.insert((counted.end, key));
+            *self.totals.entry(charge.license).or_default() += counted.seats;
+            self.proofs.insert(key, counted);
         }
         true
     }
 
     /// Frees the seat whose holder revealed this key.
     pub(super) fn release(&mut self, key: &[u8; 32]) {
-        let lock = Sha256::digest(key).into();
+        self.remove_of_lock(Sha256::digest(key).into(), |_| true);
+    }
+
+    fn remove_of_lock(&mut self, lock: Lock, selects: impl Fn(&Counted) -> bool) {
         let lowest = LicenseId { firm: FirmCode(0), product: ProductCode(0), tmr: TmrId(0) };
-        while let Some((&key, _)) =
-            self.proofs.range((lock, (lowest, [0; 32]))..).next().filter(|(key, _)| key.0 == lock)
-        {
+        let own = self.proofs.range((lock, (lowest, [0; 32]))..).take_while(|it| it.0.0 == lock);
+        for key in Vec::from_iter(own.filter(|it| selects(it.1)).map(|it| *it.0)) {
             self.remove(key);
         }
     }
@@ -73,11 +123,11 @@ impl SignedProofs {
         }
     }
 
-    fn remove(&mut self, key: (Lock, RootedLicense)) -> Option<(Duration, u64)> {
-        let (end, count) = self.proofs.remove(&key)?;
-        self.by_end.remove(&(end, key));
-        *self.totals.entry(key.1).or_default() -= count;
-        Some((end, count))
+    fn remove(&mut self, key: (Lock, RootedLicense)) -> Option<Counted> {
+        let counted = self.proofs.remove(&key)?;
+        self.by_end.remove(&(counted.end, key));
+        *self.totals.entry(key.1).or_default() -= counted.seats;
+        Some(counted)
     }
 }
 
@@ -90,8 +140,8 @@ mod tests {
         let license = (LicenseId::parse("1:1:1").unwrap(), [firm; 32]);
         proofs.admit(
             &[Charge { license, seats: 1, limit: 1 }],
-            Sha256::digest([key; 32]).into(),
-            Duration::from_secs(end),
+            (Sha256::digest([key; 32]).into(), Duration::from_secs(end)),
+            None,
         )
     }
 
@@ -103,7 +153,7 @@ mod tests {
                 let charges = [("1:1:1", seats[0]), ("1:1:2", seats[1])].map(|(id, seats)| {
                     Charge { license: (LicenseId::parse(id).unwrap(), [0; 32]), seats, limit: 5 }
                 });
-                proofs.admit(&charges, [lock; 32], Duration::MAX)
+                proofs.admit(&charges, ([lock; 32], Duration::MAX), None)
             };
         assert!(admit(1, [2, 4]));
         assert!(admit(1, [1, 1]), "a smaller proof frees nothing");
@@ -119,6 +169,34 @@ mod tests {
         assert!(!admit(proofs, 0, 2, 70));
         proofs.expire(Duration::from_secs(40));
         assert!(admit(proofs, 0, 2, 70));
+    }
+
+    #[test]
+    fn a_moved_borrow_frees_its_first_license_only_if_the_new_proof_covers_it() {
+        let first = crate::licensing::coordinator::tests::terms();
+        let is_freed = |change: fn(&mut Borrow), end| {
+            let mut proofs = SignedProofs::default();
+            let mut admit = |id, lock, end, borrow| {
+                let license = (LicenseId::parse(id).unwrap(), [0; 32]);
+                let charges = [Charge { license, seats: 1, limit: 1 }];
+                proofs.admit(&charges, ([lock; 32], Duration::from_secs(end)), borrow)
+            };
+            let borrow = || {
+                let mut terms = first.clone();
+                terms.feature.map = 1;
+                Borrow { root: [0; 32], terms, product: "cad".into(), seats: 2 }
+            };
+            let mut moved = borrow();
+            change(&mut moved);
+            assert!(admit("1:1:1", 1, 30, Some(borrow())) && admit("1:1:2", 1, end, Some(moved)));
+            admit("1:1:1", 2, 30, None)
+        };
+        assert!(is_freed(|it| it.terms.feature.map = 3, 40));
+        assert!(!is_freed(|_| (), 20));
+        assert!(!is_freed(|it| it.terms.feature.map = 2, 40));
+        assert!(!is_freed(|it| it.root = [1; 32], 40));
+        assert!(!is_freed(|it| it.product = "cam".into(), 40));
+        assert!(!is_freed(|it| it.seats = 1, 40));
     }
 
     #[test]

@@ -128,16 +128,21 @@ async fn check(source: Source) {
     suite.refuses(suite.request(), "NO_SEAT_FREE").await;
     let listed = &suite.client.products_named(&suite.sold.0).await.unwrap()[0];
     assert_eq!((listed.total, listed.used, listed.free), (Some(2), 2, Some(0)));
-    let waiter = tokio::spawn(suite.request().wait(60 * SECOND).send());
+    let waiter = tokio::spawn(suite.request().features(1).wait(60 * SECOND).send());
     sleep(SECOND).await;
     drop(seat);
     let seat = waiter.await.unwrap().unwrap();
 
     let unpinned = Client::connect(suite.site.options()).await.unwrap();
-    let unproved = unpinned.acquire(&suite.sold.0).ttl(TTL).send().await.unwrap();
+    let unproved = unpinned.acquire(&suite.sold.0).ttl(TTL).features(1).send().await.unwrap();
+    suite.site.update(suite.sold.1, |terms, _| terms.seats = 3).await;
+    let reading = suite.seat(suite.request()).await;
     suite.site.update(suite.sold.1, |terms, _| terms.feature.map = 1).await;
     sleep(TTL).await;
     assert_eq!([&seat, &unproved].map(|seat| seat.current_grant().feature_map), [1, 1]);
+    assert!(!reading.standing().is_usable(), "it named no features, so it needs those it read");
+    suite.site.update(suite.sold.1, |terms, _| terms.feature.map = 7).await;
+    tokio::time::timeout(120 * SECOND, reading.until_usable()).await.unwrap().unwrap();
     suite.site.update(suite.sold.1, |terms, _| terms.revoke()).await;
     seat.lost().await;
     suite.refuses(suite.request(), "LICENSE_REVOKED").await;

@@ -13,7 +13,7 @@ use license::terms::Terms;
 
 use crate::level3::cluster::{Cluster, request};
 use crate::level3::requests::{Ask, DAY, HOUR, ask, product, short};
-use crate::support::{ISSUED, golden, subject, terms};
+use crate::support::{ISSUED, World, golden, subject, terms};
 
 const STANDARD: u32 = 1;
 const PREMIUM: u32 = 3;
@@ -327,10 +327,10 @@ fn the_most_recent_users_get_the_free_places_and_displace_nobody() {
         cluster.run_once(who, &[]);
     }
     let ann = [Name::parse("ann").unwrap()];
-    assert_eq!(cluster.ledger.users_without_place(id(1)), ann);
+    assert_eq!(cluster.ledger.users_without_place(&product("cad"))[&id(1)], ann);
     cluster.pass(10 * DAY);
     assert_eq!(cluster.users(2), ["bob@b", "carol@c", "zoe@"]);
-    assert_eq!(cluster.ledger.users_without_place(id(1)), ann);
+    assert_eq!(cluster.ledger.users_without_place(&product("cad"))[&id(1)], ann);
     golden("snapshot-2-level-7-names.bin", &cluster.ledger.snapshot());
 
     cluster.change_name(Command::RemoveNamedUser, 2, "bob");
@@ -347,6 +347,80 @@ fn a_late_renewal_takes_its_names_back() {
     assert_eq!(cluster.users(2), ["ann@desk"]);
     cluster.sell(first.serial(2).ends(375).0);
     assert_eq!([cluster.users(1).len(), cluster.users(2).len()], [1, 0]);
+}
+
+#[test]
+fn removing_and_reinstalling_a_license_does_not_make_names_float() {
+    let mut cluster = site([sold(2, 1, STANDARD).named(1)]);
+    let cheap = cluster.sell(sold(1, 1, STANDARD).named(1).0);
+    let mut served = 0;
+    for user in ["a", "b", "c", "d", "e", "f", "g"] {
+        cluster.change_name(Command::AddNamedUser, 1, user);
+        cluster.remove(&cheap).unwrap();
+        served += u32::from(cluster.run_once(&format!("{user}@pc"), &[]) == "2");
+        cluster.apply(World::install(&cheap)).unwrap();
+        cluster.change_name(Command::RemoveNamedUser, 1, user);
+    }
+    assert_eq!(served, 4, "one name and three removals");
+}
+
+#[test]
+fn the_most_recent_users_of_all_ended_licenses_go_first() {
+    let named = |number| sold(number, 1, STANDARD).named(1);
+    let mut cluster = site([named(1).ends(10), named(2).ends(10), named(3).starts(10)]);
+    for who in ["dormant@a", "active@b"] {
+        cluster.pass(1_000);
+        cluster.run_once(who, &[]);
+    }
+    cluster.pass(10 * DAY);
+    assert_eq!(cluster.users(3), ["active@b"]);
+}
+
+#[test]
+fn names_do_not_pass_to_a_license_that_is_kept_for_others() {
+    let mut cluster = site([sold(1, 2, STANDARD).named(2).ends(10), sold(2, 2, STANDARD).named(2)]);
+    for user in ["ann", "zoe"] {
+        cluster.change_name(Command::AddNamedUser, 1, user);
+    }
+    cluster.reserve(1, &["zoe"], Some((2, "zoe")));
+    cluster.pass(11 * DAY);
+    assert_eq!(cluster.users(2), ["zoe@"]);
+}
+
+#[test]
+fn removing_a_license_that_ended_long_ago_passes_no_names() {
+    let mut cluster = site_at(Level::SIX, [sold(2, 2, STANDARD).named(2)]);
+    let old = cluster.sell(sold(1, 2, STANDARD).named(2).ends(1).0);
+    cluster.change_name(Command::AddNamedUser, 1, "former");
+    (0..10).for_each(|_| cluster.pass(10 * DAY));
+    cluster.raise_to(Level::SEVEN);
+    cluster.remove(&old).unwrap();
+    assert_eq!(cluster.users(2), [""; 0]);
+}
+
+#[test]
+fn a_borrow_moves_only_to_a_license_that_runs_as_much() {
+    let lending = |number, map| sold(number, 1, map).lending();
+    let mut cluster = site([lending(1, STANDARD).ends(1), lending(2, PREMIUM).ends(5)]);
+    assert_eq!(cluster.launch(ask(1, "ann").borrow(HOUR), &[bits(STANDARD)]), "1");
+    assert_eq!((cluster.extend_by(1, 10 * DAY), cluster.licenses_of(1)), ("ok".into(), "2".into()));
+    cluster.sell(lending(3, STANDARD).0);
+    cluster.sell(lending(4, PREMIUM).model(|it| it.maintenance_until = Some(ISSUED)).0);
+    assert_eq!((cluster.extend_by(1, 10 * DAY), cluster.licenses_of(1)), ("ok".into(), "2".into()));
+    cluster.sell(lending(5, PREMIUM).model(|it| it.usage_period_ms = Some(7 * DAY)).0);
+    assert_eq!(cluster.extend_by(1, 10 * DAY), "ok");
+    assert_eq!((cluster.licenses_of(1), cluster.hours_left(1)), ("5".into(), 7 * 24));
+}
+
+#[test]
+fn tokens_of_one_seat_move_to_the_license_that_pays_the_rest() {
+    let pool = |number, count| tokens(number, count, &[("cad", 10)]);
+    let mut cluster = site([pool(1, 6).ends(5)]);
+    let second = cluster.sell(pool(2, 4).0);
+    assert_eq!(cluster.launch(ask(1, "ann"), &[]), "1+2");
+    cluster.sell(pool(1, 10).ends(5).serial(2).0);
+    cluster.remove(&second).unwrap();
+    assert_eq!((cluster.renew(1), cluster.licenses_of(1)), ("ok".into(), "1".into()));
 }
 
 #[test]
