@@ -78,7 +78,8 @@ def test_a_visitor_takes_no_name_beside_a_floating_seat(cluster, labels):
 def test_a_program_keeps_its_upgrade_until_a_request_names_the_feature(cluster):
     sell(cluster, "upgrade", "earlier", "--feature-map", 3, "--borrow", "7d")
     assert features(cluster, "upgrade") == 3
-    assert features(cluster, "upgrade", "--features", 1) == 3
+    assert features(cluster, "upgrade", "--features", 1) == 1
+    assert features(cluster, "upgrade") == 3
     assert features(cluster, "upgrade", "--features", 2) == 3
     assert features(cluster, "upgrade") == 1
 
@@ -196,14 +197,11 @@ def run_as(cluster, product, user, code=0):
 @pytest.mark.parametrize("places", [2, 1])
 def test_names_pass_to_a_successor(cluster, places):
     product, end = f"course-{places}", after(seconds=12)
-    old, new = licenses(
-        cluster,
-        product,
-        ("--seats", 2, "--named-users", 2, "--expiration", end),
-        ("--seats", 2, "--named-users", places, "--activation", end),
-    )
+    (old,) = licenses(cluster, product, ("--seats", 2, "--named-users", 2, "--expiration", end))
     for user in ("bob", "ann"):
         run_as(cluster, product, user)
+    successor = ("--tmr-id", 2, "--seats", 2, "--named-users", places, "--activation", end)
+    new = cluster.license(product, *successor)["license"]
     assert ("bob" in findings(cluster, "USERS_WITHOUT_PLACE")) == (places == 1)
     passed = [(new, user, f"{user}-pc") for user in ("ann", "bob")[:places]]
     eventually(lambda: [it for it in names(cluster, product) if it[0] == new] == passed)

@@ -23,14 +23,14 @@ pub(super) struct Preferences {
     /// Whether the license with the caller's name ends during the borrow. The name would then pass
     /// to a successor anyway, so it does not count as new there.
     pub(super) loses_name: bool,
-    /// The licenses on which the request takes a name in any case.
-    pub(super) new_names: Vec<LicenseId>,
+    /// The licenses on which the request takes a name, or starts a usage period, in any case.
+    pub(super) first_uses: Vec<LicenseId>,
 }
 
 impl Default for Preferences {
     fn default() -> Self {
-        let (user, bits, borrow_ms, loses_name, new_names) = Default::default();
-        Self { user, bits, wants_most_bits: true, borrow_ms, loses_name, new_names }
+        let (user, bits, borrow_ms, loses_name, first_uses) = Default::default();
+        Self { user, bits, wants_most_bits: true, borrow_ms, loses_name, first_uses }
     }
 }
 
@@ -68,7 +68,14 @@ pub(super) struct Rank {
 pub(super) struct FirstUse {
     is_trial: bool,
     starts_usage_period: bool,
-    pub(super) takes_name: bool,
+    takes_name: bool,
+}
+
+impl FirstUse {
+    /// Returns whether there is a cost that does not grow with the number of seats.
+    pub(super) fn has_fixed_cost(self) -> bool {
+        self.starts_usage_period || self.takes_name
+    }
 }
 
 /// Who can use a license that the caller can use, from the fewest to the most.
@@ -156,9 +163,10 @@ impl Ledger {
         scarce: u32,
     ) -> Rank {
         let model = &rules.model;
+        let is_paid = preferences.first_uses.contains(&id);
         let is_own = || {
             preferences.loses_name
-                || preferences.new_names.contains(&id)
+                || is_paid
                 || preferences.user.as_ref().is_some_and(|user| self.has_name(id, user))
         };
         let has_name = model.named_users.map(|_| is_own());
@@ -169,7 +177,7 @@ impl Ledger {
         Rank {
             first_use: FirstUse {
                 is_trial: model.trial,
-                starts_usage_period: period_end == Some(None),
+                starts_usage_period: period_end == Some(None) && !is_paid,
                 takes_name: has_name == Some(false),
             },
             uncovered_ms: self.uncovered_ms(id, preferences.borrow_ms),

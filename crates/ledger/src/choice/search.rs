@@ -177,19 +177,19 @@ impl<'a> Search<'a> {
 
     /// Takes free seats that no claim holds back, within the limit of each pool and `allows`.
     ///
-    /// A result on several licenses may take a name, or shorten the borrow, for only some of its
-    /// seats. That costs as much as for all of them, so the licenses are then ranked again.
+    /// A result on several licenses may take a name, start a usage period or shorten the borrow for
+    /// only some of its seats. That costs as much as for all, so the licenses are then ranked again.
     fn place(&mut self, claims: &Claims, allows: Option<Filter<'_, 'a>>) -> Option<Parts> {
         let mut parts = self.take_free(claims, allows)?;
         for _ in 0..REPEATS_MAX {
             let ranks = || parts.iter().map(|(at, _)| &self.ranked[*at]);
-            let new_name = ranks().rfind(|it| it.rank.first_use.takes_name).map(|it| it.id);
+            let first_use = ranks().rfind(|it| it.rank.first_use.has_fixed_cost()).map(|it| it.id);
             let uncovered_ms = ranks().map(|it| it.rank.uncovered_ms).max().unwrap_or(0);
-            if parts.len() == 1 || (new_name.is_none() && uncovered_ms == 0) {
+            if parts.len() == 1 || (first_use.is_none() && uncovered_ms == 0) {
                 break;
             }
             let preferences = &mut self.need.preferences;
-            preferences.new_names.extend(new_name);
+            preferences.first_uses.extend(first_use);
             preferences.borrow_ms = preferences.borrow_ms.map(|period| period - uncovered_ms);
             let ranked = self.ledger.ranked(preferences, self.payers.iter().map(|it| it.0));
             let before = std::mem::replace(&mut self.ranked, ranked);

@@ -182,7 +182,17 @@ impl Quotas {
         Self { level, reserved, unmatched: reserved, ..Self::default() }
     }
 
+    /// From level 7, no lease shares the seats of an exclusive one, which another license of the
+    /// product may grant. Below it, the counters of such a station depend on the order of its leases.
+    fn counted_as<'a>(&self, sharing: &'a Sharing) -> &'a Sharing {
+        match sharing {
+            Sharing::Exclusive(_) if self.level >= Level::SEVEN => &Sharing::Alone,
+            sharing => sharing,
+        }
+    }
+
     pub(crate) fn add(&mut self, evaluation: &PolicyEvaluation, sharing: &Sharing, count: u32) {
+        let sharing = self.counted_as(sharing);
         self.unmatched -= self.fills(evaluation, sharing, count);
         if self.level >= Level::THREE && evaluation.has_reservation() {
             self.members.add(evaluation.reservations.clone(), sharing, count);
@@ -198,6 +208,7 @@ impl Quotas {
     }
 
     pub(crate) fn remove(&mut self, evaluation: &PolicyEvaluation, sharing: &Sharing, count: u32) {
+        let sharing = self.counted_as(sharing);
         evaluation
             .reservations
             .iter()

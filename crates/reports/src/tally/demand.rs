@@ -29,7 +29,7 @@ impl Demand {
     }
 
     /// The seats that were in use `waited_ms` ago, plus those granted from the queue since.
-    pub(super) fn ahead(&self, now: ClusterTime, waited_ms: u64) -> u64 {
+    fn ahead(&self, now: ClusterTime, waited_ms: u64) -> u64 {
         let arrival = ClusterTime(now.0.saturating_sub(waited_ms));
         let after = self.changes.partition_point(|(time, ..)| *time <= arrival);
         let then = self.changes.get(after.saturating_sub(1));
@@ -50,9 +50,15 @@ impl Demand {
         needed
     }
 
-    /// Counts a request that needed `seats` in addition to the unmet demand, and at least `least`.
-    pub(super) fn request(&mut self, seats: u64, least: u64) {
-        *self.requests.entry(least.max(seats + self.unmet)).or_default() += 1;
+    /// Counts a request that needed `seats` in addition to the unmet demand.
+    pub(super) fn request(&mut self, seats: u64) {
+        *self.requests.entry(seats + self.unmet).or_default() += 1;
+    }
+
+    /// Counts a request that lacked `count` seats after it had waited.
+    pub(super) fn deny(&mut self, (now, waited_ms): (ClusterTime, u64), count: u64) {
+        self.unmet += count;
+        self.request(self.ahead(now, waited_ms));
     }
 
     /// The fewest seats that cover `percent` of the requests; `None` without requests.

@@ -119,17 +119,11 @@ impl Pool {
         suited: &[LicenseId],
         count: u64,
     ) -> Vec<(LicenseId, u64)> {
-        let (parts, mut lacking) = (self.divide(suited, count), 0);
+        let parts = self.divide(suited, count);
         for (id, part) in &parts {
-            let Some(license) = self.licenses.get_mut(id) else { continue };
-            let demand = &mut license.share.demand;
-            let ahead = demand.ahead(time, waited_ms);
-            demand.unmet += part;
-            demand.request(ahead, 0);
-            lacking += license.lacks(ahead + license.share.demand.unmet);
+            self.demand_of(Some(*id)).deny((time, waited_ms), *part);
         }
-        self.demand.unmet += count;
-        self.request(self.demand.ahead(time, waited_ms), lacking);
+        self.demand.deny((time, waited_ms), count);
         parts
     }
 }

@@ -90,11 +90,6 @@ impl License {
         (self.counting != Counting::Unlimited).then_some(self.seats)
     }
 
-    /// Returns by how many seats `needed` exceeds its own.
-    pub(super) fn lacks(&self, needed: u64) -> u64 {
-        self.capacity().map_or(0, |seats| needed.saturating_sub(seats))
-    }
-
     /// Notes its terms at a moment of the period.
     pub(super) fn list(&mut self, now: Clock) {
         let (feature_map, capacity, ended) = (self.feature_map, self.capacity(), !self.is_valid());

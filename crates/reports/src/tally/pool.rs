@@ -124,28 +124,18 @@ impl Pool {
         (licenses, taken): (&[LicenseId], u64),
         is_request: bool,
     ) {
-        let mut lacking = 0;
         for id in licenses {
             let Some(license) = self.licenses.get_mut(id) else { continue };
             let share = &mut license.share;
             let needed = share.demand.grant(time, (share.added, share.used), waited_ms);
             if is_request {
-                share.demand.request(needed, 0);
+                share.demand.request(needed);
             }
-            lacking += license.lacks(needed);
         }
         let needed = self.demand.grant(time, (taken, self.seats.value), waited_ms);
         if is_request {
-            self.request(needed, lacking);
+            self.demand.request(needed);
         }
-    }
-
-    /// Counts a request that needed `seats`. If its licenses lacked some, the free seats of the
-    /// others did not help, so it needed that many more than the capacity.
-    pub(super) fn request(&mut self, seats: u64, lacking: u64) {
-        let all = || capacity(self.licenses.values().chain(&self.paid));
-        let least = (lacking > 0).then(all).flatten().map_or(0, |all| all + lacking);
-        self.demand.request(seats, least);
     }
 
     /// Updates the overdraft and emergency seats.

@@ -39,7 +39,7 @@ fn a_short_edition_is_not_hidden_by_the_free_seats_of_another() {
     let report = site.at(HOUR).report(&query(0..HOUR));
     let rows = report.licenses.iter().map(|it| (it.seats_p99, it.seats_short, it.true_denials));
     assert_eq!(Vec::from_iter(rows), [(0, 0, 0), (3, 2, 2)]);
-    assert_eq!((report.products[0].capacity, report.products[0].seats_p99), (Some(5), 7));
+    assert_eq!((report.products[0].capacity, report.products[0].seats_p99), (Some(5), 3));
     let csv = report.csv(View::License);
     assert!(csv.ends_with("\ncad,6000010:1:2,3,1,false,1,1,1.000,3,3,3,2,2,0,0,0.000\n"), "{csv}");
 }

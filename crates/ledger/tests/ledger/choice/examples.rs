@@ -5,11 +5,11 @@ use ledger::command::{
 };
 use ledger::level::Level;
 use ledger::name::Name;
-use ledger::policy::{Effect, Policy, Rule, RuleLicenses};
+use ledger::policy::{Effect, Policy, Rule, RuleId, RuleLicenses};
 use ledger::usage::detail::{Detail, DetailedPage};
 use license::model::{Model, NamedUsers};
 use license::product::{LicenseId, Version};
-use license::terms::Terms;
+use license::terms::{Counting, Terms};
 
 use crate::level3::cluster::{Cluster, request};
 use crate::level3::requests::{Ask, DAY, HOUR, ask, product, short};
@@ -421,6 +421,24 @@ fn tokens_of_one_seat_move_to_the_license_that_pays_the_rest() {
     cluster.sell(pool(1, 10).ends(5).serial(2).0);
     cluster.remove(&second).unwrap();
     assert_eq!((cluster.renew(1), cluster.licenses_of(1)), ("ok".into(), "1".into()));
+}
+
+#[test]
+fn a_usage_period_that_starts_anyway_serves_the_whole_request() {
+    let unstarted = sold(2, 2, STANDARD).model(|it| it.usage_period_ms = Some(DAY));
+    let mut cluster = site([tokens(1, 2, &[("cad", 2)]), unstarted]);
+    assert_eq!(cluster.launch(ask(1, "ann").count(2), &[]), "2");
+}
+
+#[test]
+fn a_reservation_counts_shared_and_exclusive_leases_in_any_order() {
+    let counted = |number, map, counting| sold(number, 2, map).with(|it| it.counting = counting);
+    let mut cluster =
+        site([counted(1, 1, Counting::PerStation), counted(2, 2, Counting::ExclusivePerStation)]);
+    cluster.reserve(2, &["ann"], None);
+    assert_eq!(cluster.launch(ask(1, "ann"), &[bits(2)]), "2");
+    assert_eq!(cluster.launch(ask(2, "ann"), &[bits(1)]), "1");
+    assert_eq!(cluster.ledger.reserved_in_use(&product("cad"), RuleId(0)), 2);
 }
 
 #[test]
