@@ -185,8 +185,9 @@ def test_a_deny_rule_ends_a_paused_job(server, network):
 
 def test_a_token_pool_takes_over_from_a_license_that_ends(server, network):
     server.license("short", "--seats", 1, "--usage-period", "8s", "--hosting", "server")
-    server.license("tokens", "--seats", 10, "--price", "short=5", "--hosting", "server")
+    # The job starts the usage period, which tokens would spare.
     job = Job(server, network.env, "short", *server.pin)
+    server.license("tokens", "--seats", 10, "--price", "short=5", "--hosting", "server")
     assert not server.json("seats", "tokens")["seats"]
     eventually(lambda: server.json("seats", "tokens")["seats"])
     time.sleep(7)

@@ -145,6 +145,7 @@ def test_each_condition_is_sent_once_across_restarts_and_a_mail_outage(notifier,
         for product in ("cad", "unknown"):
             cluster.run("acquire", product, "--count", 2, "--user", user, code=3)
     codes = ("LICENSE_EXPIRING", "UNITS_LOW", "CREDENTIAL_ENDING", "REPEATED_DENIALS")
+    codes += ("UNITS_EXPIRING",)
     with notifier.running():
         notifier.wait_for("started", *codes)
         assert "another notifier" in notifier.run("run", code=3).stderr
@@ -157,7 +158,7 @@ def test_each_condition_is_sent_once_across_restarts_and_a_mail_outage(notifier,
         notifier.wait_for("ended", *codes)
         notifier.inbox.refusals[BO] = "451 try again later"
         with notifier.mail_server():
-            eventually(lambda: len(notifier.subjects(ANA, "units")) == 2)
+            eventually(lambda: len(notifier.subjects(ANA, "units low")) == 2)
             assert not notifier.subjects(BO, "")
             del notifier.inbox.refusals[BO]
             eventually(lambda: not any(it["waiting"] for it in notifier.status()["destinations"]))
@@ -165,7 +166,7 @@ def test_each_condition_is_sent_once_across_restarts_and_a_mail_outage(notifier,
         assert [change for change, _ in notifier.events(code)] == ["started", "ended"], code
     for address in (ANA, BO):
         expected = ["[Trine] Warning: units low (cad)", "[Trine] Resolved: units low (cad)"]
-        assert notifier.subjects(address, "units") == expected
+        assert notifier.subjects(address, "units low") == expected
     assert any("5 of 100 units are left" in it.get_content() for _, it in notifier.inbox.mails)
 
 
