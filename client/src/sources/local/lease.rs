@@ -255,7 +255,7 @@ impl Lease for LocalLease {
                 if self.request.items[0].features == 0
                     && held.grant.feature_map & !renewed.grant.feature_map != 0 =>
             {
-                Err(refused(Reason::LicenseGone, "an update has removed features of this seat"))
+                Err(refused(Reason::FeatureMissing, "an update has removed features of this seat"))
             }
             renewed => renewed.map(Some),
         }))

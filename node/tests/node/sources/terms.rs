@@ -138,7 +138,8 @@ async fn check(source: Source) {
     suite.site.update(suite.sold.1, |terms, _| terms.seats = 3).await;
     let reading = suite.seat(suite.request()).await;
     suite.site.update(suite.sold.1, |terms, _| terms.feature.map = 1).await;
-    sleep(TTL).await;
+    // The next renewal is refused, and a notice period of one TTL follows.
+    sleep(2 * TTL).await;
     assert_eq!([&seat, &unproved].map(|seat| seat.current_grant().feature_map), [1, 1]);
     assert!(!reading.standing().is_usable(), "it named no features, so it needs those it read");
     suite.site.update(suite.sold.1, |terms, _| terms.feature.map = 7).await;
