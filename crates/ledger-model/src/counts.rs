@@ -162,7 +162,10 @@ impl Model {
             return Err(("policy_maximum", false));
         }
         let why = match self.fit(ask, &claims, None) {
-            Ok(_) | Err("no_seat_free") if let Some((_, parts)) = self.lingering_for(ask) => {
+            // A request takes over its lingering seats, which are not free.
+            Ok(_) | Err("no_seat_free" | "invalid_placement")
+                if let Some((_, parts)) = self.lingering_for(ask) =>
+            {
                 return Ok(parts);
             }
             Ok(_) if self.exceeds_maximum(ask) => "policy_maximum",
