@@ -33,7 +33,7 @@ use wire::peer_v2::{CommitDevicesRequest, ContentPartRequest, Scope};
 
 use self::pair::Pair;
 use super::shares::{Opened, RevisionId, encode};
-use super::witness::{Witness, checkout, lock};
+use super::witness::{Witness, claim, lock};
 use crate::peer::pool::Peers;
 use crate::raft::speed::Speeds;
 
@@ -97,7 +97,7 @@ pub(crate) enum NotProved {
 }
 
 impl NotProved {
-    fn not_live() -> Self {
+    pub(super) fn not_live() -> Self {
         Self::Unavailable("it has ended or is revoked, or its license does not serve".to_owned())
     }
 
@@ -174,28 +174,12 @@ impl Prover {
         decided: Decided,
         Challenge { nonce, format }: Challenge,
     ) -> Result<Vec<u8>, NotProved> {
-        let Decided { lease, named, index, stamp_ms, deadline_ms } = decided;
         let opened = self.license_of(decided).await?;
-        let claim = self.witness.view.look(|ledger| {
-            let evidence = ledger.evidence(lease).ok_or_else(NotProved::not_live)?;
-            Ok::<_, NotProved>(Claim {
-                lease: named.0.to_be_bytes(),
-                token: evidence.token.0,
-                subject: super::witness::subject(&evidence),
-                stamp_ms,
-                deadline_ms,
-                release_lock: ledger.release_lock(lease).ok_or(NotProved::NotLocked)?,
-                nonce,
-                date: ledger
-                    .date_of(evidence.terms.license.firm)
-                    .ok_or_else(NotProved::not_live)?,
-                checkout: checkout(&evidence),
-            })
-        })?;
+        let claim = self.witness.view.look(|ledger| claim(ledger, decided, nonce))?;
         let is_paired =
             format >= NEWEST_FORMAT && self.witness.view.look(|it| it.level()) >= Level::THREE;
         let queue = if is_paired { Queue::Paired } else { Queue::Shares(opened.revision_id()) };
-        self.sign(queue, opened, AnyClaim::Lease(claim), index).await
+        self.sign(queue, opened, AnyClaim::Lease(claim), decided.index).await
     }
 
     /// Returns the encoded proof of the consumption `id`, which this node has applied at `index`.

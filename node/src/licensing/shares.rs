@@ -66,6 +66,8 @@ struct Inner {
 /// A verified license revision, and this node's decrypted share of it.
 pub(crate) struct Opened {
     pub(crate) license: License,
+    /// A copy of its terms, which may be kept after the share is dropped.
+    pub(crate) terms: Arc<Terms>,
     /// The file that `license` was verified from.
     pub(crate) package: Vec<u8>,
     pub(crate) hash: PackageHash,
@@ -322,6 +324,7 @@ impl Shares {
         let issued_to: Vec<_> = package.claimed_containers().collect();
         let repaired = share.as_ref().ok().filter(|_| !issued_to.contains(&own.serial()));
         let opened = Arc::new(Opened {
+            terms: Arc::new(license.terms().clone()),
             license,
             package: file,
             hash,

@@ -9,6 +9,7 @@ mod devices;
 mod units;
 mod vouched;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,11 +26,11 @@ use wire::peer_v2::{
 };
 
 pub(crate) use self::confirm::STAMP_AGE_MILLIS_MAX;
+pub(super) use self::confirm::claim;
 use self::confirm::{Facts, lease_of};
-pub(super) use self::confirm::{checkout, subject};
 use self::devices::DeviceRound;
-use self::vouched::{Borrow, SignedProofs};
-use super::prover::NotProved;
+use self::vouched::{Allowance, SignedProofs};
+use super::prover::{Decided, NotProved};
 use super::shares::{self, Opened, RevisionId, Shares, decode, encode};
 use crate::base::clock::Clock;
 use crate::base::expiring_map::ExpiringMap;
@@ -45,6 +46,8 @@ pub(crate) struct Witness {
     pub(super) view: View,
     clock: Arc<dyn Clock>,
     signed_proofs: Arc<Mutex<SignedProofs>>,
+    /// The log index at which the moved leases were last counted.
+    moves_counted_at: AtomicU64,
     rounds: Mutex<ExpiringMap<u64, Round, ROUNDS_MAX>>,
     device_rounds: Mutex<ExpiringMap<u64, DeviceRound, ROUNDS_MAX>>,
 }
@@ -67,6 +70,7 @@ impl Witness {
             view,
             clock,
             signed_proofs,
+            moves_counted_at: AtomicU64::default(),
             rounds: Mutex::default(),
             device_rounds: Mutex::default(),
         }
@@ -141,23 +145,65 @@ impl Witness {
 
     /// Returns whether this node will sign a claim. If so, counts the claim's seats.
     fn admit(&self, signing: &Opened, claim: &Claim) -> bool {
+        let mut fits = self.count(signing, claim);
+        if fits == Some(false) {
+            self.count_moved_leases();
+            fits = self.count(signing, claim);
+        }
+        fits == Some(true)
+    }
+
+    /// Counts a claim's seats, and returns whether they fit beside those of earlier proofs. Returns
+    /// `None` if the ledger does not confirm the claim.
+    fn count(&self, signing: &Opened, claim: &Claim) -> Option<bool> {
         let others = &self.other_terms(signing, claim);
         // The ledger stays locked, so that no release is applied between the check and the count.
         self.view.look(|ledger| {
             let facts = Facts { ledger, signing, others, wall: self.clock.wall() };
-            let Some(charges) = facts.confirm(claim) else { return false };
+            let charges = facts.confirm(claim)?;
             // A client relies on a proof for nine tenths of the lease's duration.
             let usable_ms = claim.deadline_ms.saturating_sub(claim.stamp_ms) / 10 * 9;
             let (mut proofs, now) = (lock(&self.signed_proofs), self.clock.boot());
             proofs.expire(now);
-            let borrow = claim.checkout.borrowed.then(|| {
-                let terms = signing.license.terms();
-                let (product, seats) = claim.granted(terms);
-                Borrow { root: signing.root, terms: terms.clone(), product: product.into(), seats }
-            });
+            let (product, seats) = claim.granted(&signing.terms);
+            let allowance = Allowance {
+                lease: (lease_of(claim)?, LeaseId(u128::from_be_bytes(claim.lease))),
+                root: signing.root,
+                terms: Arc::clone(&signing.terms),
+                product: product.into(),
+                seats,
+            };
             let end = now + Duration::from_millis(usable_ms);
-            proofs.admit(&charges, (claim.release_lock, end), borrow)
+            Some(proofs.admit(&charges, (claim.release_lock, end), allowance))
         })
+    }
+
+    /// Counts each lease that has moved to other licenses as if this node had signed its new proof.
+    /// The two other nodes may have signed that.
+    fn count_moved_leases(&self) {
+        let moved = self.view.look(|ledger| {
+            // This reads all proofs, so it runs once for each log entry.
+            let (index, mut moved) = (ledger.applied(), Vec::new());
+            if self.moves_counted_at.swap(index, Ordering::Relaxed) == index {
+                return moved;
+            }
+            for ((lease, named), license, counted) in lock(&self.signed_proofs).leases() {
+                let Some(evidence) = ledger.evidence(lease) else { continue };
+                let mut parts = evidence.split.iter();
+                if parts.any(|it| it.0.license == license && u64::from(it.1) >= counted) {
+                    continue;
+                }
+                let (stamp_ms, deadline_ms) = (ledger.clock().0, evidence.deadline.0);
+                let decided = Decided { lease, named, index, stamp_ms, deadline_ms };
+                moved.push((evidence.terms.clone(), claim(ledger, decided, [0; 32])));
+            }
+            moved
+        });
+        for (terms, claim) in moved {
+            if let (Ok(opened), Ok(claim)) = (self.open_as_signed(&terms), claim) {
+                self.count(&opened, &claim);
+            }
+        }
     }
 
     /// Signs the claims that the ledger confirms once it has applied `index`.

@@ -11,6 +11,7 @@ use license::proof::{Checkout, Claim};
 use license::terms::{Counting, Terms};
 
 use super::vouched::Charge;
+use crate::licensing::prover::{Decided, NotProved};
 use crate::licensing::shares::Opened;
 
 /// How far a claim's stamp may lie behind the ledger's clock. An older stamp would
@@ -98,9 +99,30 @@ pub(super) fn lease_of(claim: &Claim) -> Option<LeaseId> {
     Some(Subject::parse(claim.identity()).ok()?.scope(LeaseId(u128::from_be_bytes(claim.lease))))
 }
 
+/// Returns the claim for a grant or renewal, from the lease as the ledger has it now.
+pub(crate) fn claim(
+    ledger: &Ledger,
+    decided: Decided,
+    nonce: [u8; 32],
+) -> Result<Claim, NotProved> {
+    let Decided { lease, named, stamp_ms, deadline_ms, .. } = decided;
+    let evidence = ledger.evidence(lease).ok_or_else(NotProved::not_live)?;
+    Ok(Claim {
+        lease: named.0.to_be_bytes(),
+        token: evidence.token.0,
+        subject: subject(&evidence),
+        stamp_ms,
+        deadline_ms,
+        release_lock: ledger.release_lock(lease).ok_or(NotProved::NotLocked)?,
+        nonce,
+        date: ledger.date_of(evidence.terms.license.firm).ok_or_else(NotProved::not_live)?,
+        checkout: checkout(&evidence),
+    })
+}
+
 /// Returns a claim's `subject`: the lease's subject and, in a token pool, the product and seats
 /// that the tokens pay for.
-pub(crate) fn subject(evidence: &Evidence<'_>) -> String {
+fn subject(evidence: &Evidence<'_>) -> String {
     match &evidence.priced {
         Some(it) => format!("{} {} {}", evidence.subject, it.product.bare(), it.count),
         None => evidence.subject.to_string(),
@@ -108,7 +130,7 @@ pub(crate) fn subject(evidence: &Evidence<'_>) -> String {
 }
 
 /// Returns a claim's `checkout` for this lease.
-pub(crate) fn checkout(evidence: &Evidence<'_>) -> Checkout {
+fn checkout(evidence: &Evidence<'_>) -> Checkout {
     let text = |name: Option<&Name>| name.map(Name::to_string).unwrap_or_default();
     Checkout {
         count: evidence.count,

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledger::command::LeaseId;
 use license::product::{FirmCode, LicenseId, ProductCode, TmrId};
 use license::succession::runs_as_much;
 use license::terms::Terms;
@@ -33,25 +34,27 @@ struct Counted {
     end: Duration,
     /// The most seats that one took.
     seats: u64,
-    /// A borrow that covers them all, if there is one.
-    borrow: Option<Arc<Borrow>>,
+    /// An allowance that covers them all, if there is one.
+    allowance: Option<Arc<Allowance>>,
 }
 
-/// What the proof of a borrow lets its machine run.
+/// What a proof lets its holder run.
 #[derive(Debug)]
-pub(super) struct Borrow {
+pub(super) struct Allowance {
+    /// The lease's id in the ledger, and in its claims.
+    pub(super) lease: (LeaseId, LeaseId),
     pub(super) root: [u8; 32],
-    pub(super) terms: Terms,
+    pub(super) terms: Arc<Terms>,
     pub(super) product: String,
     pub(super) seats: u32,
 }
 
-fn covers(one: &Option<Arc<Borrow>>, other: &Option<Arc<Borrow>>) -> bool {
-    one.as_ref().zip(other.as_ref()).is_some_and(|(one, other)| {
-        (one.root, &one.product) == (other.root, &other.product)
-            && one.seats >= other.seats
-            && runs_as_much(&one.terms, &other.terms)
-    })
+impl Allowance {
+    fn covers(&self, other: &Self) -> bool {
+        (self.root, &self.product) == (other.root, &other.product)
+            && self.seats >= other.seats
+            && (Arc::ptr_eq(&self.terms, &other.terms) || runs_as_much(&self.terms, &other.terms))
+    }
 }
 
 /// The seats that one proof takes from one license.
@@ -66,13 +69,13 @@ impl SignedProofs {
     /// Counts all charges until `end`. Counts none and returns `false` if one would add seats
     /// beyond its limit.
     ///
-    /// An extension may move a borrow to other licenses. Its proof replaces the lock's earlier ones
-    /// that it covers and outlasts, because a lock has one holder.
+    /// A lease may have moved to other licenses. Its proof replaces the lock's earlier ones that it
+    /// covers and outlasts, because a lock has one holder.
     pub(super) fn admit(
         &mut self,
         charges: &[Charge],
         (lock, end): (Lock, Duration),
-        borrow: Option<Borrow>,
+        allowance: Allowance,
     ) -> bool {
         let fits = charges.iter().all(|charge| {
             let total = self.totals.get(&charge.license).copied().unwrap_or(0);
@@ -82,18 +85,20 @@ impl SignedProofs {
         if !fits {
             return false;
         }
-        let borrow = borrow.map(Arc::new);
-        if borrow.is_some() {
-            self.remove_of_lock(lock, |it| it.end <= end && covers(&borrow, &it.borrow));
-        }
+        let allowance = Arc::new(allowance);
+        self.remove_of_lock(lock, |it| {
+            it.end <= end && it.allowance.as_ref().is_some_and(|old| allowance.covers(old))
+        });
         for charge in charges {
             let key = (lock, charge.license);
             let counted = match self.remove(key) {
-                None => Counted { end, seats: charge.seats, borrow: borrow.clone() },
+                None => {
+                    Counted { end, seats: charge.seats, allowance: Some(Arc::clone(&allowance)) }
+                }
                 Some(earlier) => Counted {
                     end: earlier.end.max(end),
                     seats: earlier.seats.max(charge.seats),
-                    borrow: earlier.borrow.clone().filter(|_| covers(&earlier.borrow, &borrow)),
+                    allowance: earlier.allowance.filter(|it| it.covers(&allowance)),
                 },
             };
             self.by_end.insert((counted.end, key));
@@ -101,6 +106,13 @@ impl SignedProofs {
             self.proofs.insert(key, counted);
         }
         true
+    }
+
+    /// Returns each counted lease with a license, and its seats there.
+    pub(super) fn leases(&self) -> impl Iterator<Item = ((LeaseId, LeaseId), LicenseId, u64)> {
+        self.proofs.iter().filter_map(|((_, (license, _)), it)| {
+            Some((it.allowance.as_ref()?.lease, *license, it.seats))
+        })
     }
 
     /// Frees the seat whose holder revealed this key.
@@ -135,26 +147,35 @@ impl SignedProofs {
 mod tests {
     use super::*;
 
+    fn allowance(map: u32) -> Allowance {
+        let mut terms = crate::licensing::coordinator::tests::terms();
+        terms.feature.map = map;
+        let (lease, terms) = ((LeaseId(1), LeaseId(1)), Arc::new(terms));
+        Allowance { lease, root: [0; 32], terms, product: "cad".into(), seats: 2 }
+    }
+
     /// Asks for the only seat of a license under the root `[firm; 32]`, until second `end`.
     fn admit(proofs: &mut SignedProofs, firm: u8, key: u8, end: u64) -> bool {
         let license = (LicenseId::parse("1:1:1").unwrap(), [firm; 32]);
         proofs.admit(
             &[Charge { license, seats: 1, limit: 1 }],
             (Sha256::digest([key; 32]).into(), Duration::from_secs(end)),
-            None,
+            Allowance { root: [firm; 32], ..allowance(1) },
         )
     }
 
     #[test]
     fn a_proof_over_two_licenses_is_counted_on_both_or_neither() {
         let mut proofs = SignedProofs::default();
-        let mut admit =
-            |lock, seats: [u64; 2]| {
-                let charges = [("1:1:1", seats[0]), ("1:1:2", seats[1])].map(|(id, seats)| {
-                    Charge { license: (LicenseId::parse(id).unwrap(), [0; 32]), seats, limit: 5 }
-                });
-                proofs.admit(&charges, ([lock; 32], Duration::MAX), None)
-            };
+        let mut admit = |lock, seats: [u64; 2]| {
+            let charges = [("1:1:1", seats[0]), ("1:1:2", seats[1])].map(|(id, seats)| Charge {
+                license: (LicenseId::parse(id).unwrap(), [0; 32]),
+                seats,
+                limit: 5,
+            });
+            let seats = (seats[0] + seats[1]) as u32;
+            proofs.admit(&charges, ([lock; 32], Duration::MAX), Allowance { seats, ..allowance(1) })
+        };
         assert!(admit(1, [2, 4]));
         assert!(admit(1, [1, 1]), "a smaller proof frees nothing");
         assert!(!admit(2, [3, 2]));
@@ -172,31 +193,23 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_borrow_frees_its_first_license_only_if_the_new_proof_covers_it() {
-        let first = crate::licensing::coordinator::tests::terms();
-        let is_freed = |change: fn(&mut Borrow), end| {
+    fn a_moved_lease_frees_its_first_license_only_if_the_new_proof_covers_it() {
+        let is_freed = |moved, end| {
             let mut proofs = SignedProofs::default();
-            let mut admit = |id, lock, end, borrow| {
+            let mut admit = |id, lock, end, allowance| {
                 let license = (LicenseId::parse(id).unwrap(), [0; 32]);
                 let charges = [Charge { license, seats: 1, limit: 1 }];
-                proofs.admit(&charges, ([lock; 32], Duration::from_secs(end)), borrow)
+                proofs.admit(&charges, ([lock; 32], Duration::from_secs(end)), allowance)
             };
-            let borrow = || {
-                let mut terms = first.clone();
-                terms.feature.map = 1;
-                Borrow { root: [0; 32], terms, product: "cad".into(), seats: 2 }
-            };
-            let mut moved = borrow();
-            change(&mut moved);
-            assert!(admit("1:1:1", 1, 30, Some(borrow())) && admit("1:1:2", 1, end, Some(moved)));
-            admit("1:1:1", 2, 30, None)
+            assert!(admit("1:1:1", 1, 30, allowance(1)) && admit("1:1:2", 1, end, moved));
+            admit("1:1:1", 2, 30, allowance(1))
         };
-        assert!(is_freed(|it| it.terms.feature.map = 3, 40));
-        assert!(!is_freed(|_| (), 20));
-        assert!(!is_freed(|it| it.terms.feature.map = 2, 40));
-        assert!(!is_freed(|it| it.root = [1; 32], 40));
-        assert!(!is_freed(|it| it.product = "cam".into(), 40));
-        assert!(!is_freed(|it| it.seats = 1, 40));
+        assert!(is_freed(allowance(3), 40));
+        assert!(!is_freed(allowance(1), 20));
+        assert!(!is_freed(allowance(2), 40));
+        assert!(!is_freed(Allowance { root: [1; 32], ..allowance(1) }, 40));
+        assert!(!is_freed(Allowance { product: "cam".into(), ..allowance(1) }, 40));
+        assert!(!is_freed(Allowance { seats: 1, ..allowance(1) }, 40));
     }
 
     #[test]
