@@ -176,6 +176,23 @@ def test_a_short_borrow_warns_and_is_extended_on_a_successor(cluster, is_pinned)
     cluster.run("return", product)
 
 
+class TestMovedBorrow(OnOwnCluster):
+    def test_a_node_that_missed_the_move_proves_the_first_seat_again(self, cluster):
+        pin = ("--vendor-root", cluster.vendor_root)
+        (ending,) = licenses(cluster, "cad", borrowable(days=1))
+        cluster.run("borrow", "cad", "--for", "12h", *pin)
+        successor = cluster.license("cad", "--tmr-id", 2, *borrowable(days=400))["license"]
+        signer = cluster.leader()
+        with cluster.frozen(signer):
+            cluster.run("borrow", "cad", "--for", "10d", "--extend", *pin)
+        cluster.await_recovery()
+        assert charged(cluster, "cad") == [successor]
+        cluster.env["TRINE_BORROW_DIR"] += "-colleague"
+        with cluster.frozen("node-2" if signer == "node-1" else "node-1"):
+            cluster.run("borrow", "cad", "--for", "1h", *pin)
+        assert charged(cluster, "cad") == [successor, ending]
+
+
 class TestReservation(OnOwnCluster):
     def test_it_holds_seats_that_its_members_can_use(self, cluster):
         _, named = licenses(cluster, "cad", ("--seats", 3), ("--seats", 3, "--named-users", 3))
@@ -282,3 +299,16 @@ def test_each_license_has_its_own_overdraft(cluster):
     eventually(lambda: by_license(cluster, "over", "overdraft_peak") == peaks)
     hold(cluster, "over", "--count", 5)
     eventually(lambda: by_license(cluster, "over", "overdraft_peak") == peaks | {standard: (1,)})
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_a_running_job_leaves_the_overdraft_for_a_new_license(cluster, tmp_path, is_pinned):
+    product, pin = f"bought-{is_pinned:d}", ("--vendor-root", cluster.vendor_root) * is_pinned
+    (first,) = licenses(cluster, product, ("--seats", 1, "--overdraft", 1))
+    hold(cluster, product)
+    command = [TRINE, "run", product, "--ttl", "6s", *pin, "--", *SUBJECT, "batch"]
+    job = Manager(tmp_path / "job", cluster.stack, command, cluster.env)
+    second = cluster.license(product, "--tmr-id", 2, "--seats", 1)["license"]
+    eventually(lambda: charged(cluster, product) == [first, second])
+    cluster.run("run", product, *pin, "--", "true")
+    assert not job.is_stopped()

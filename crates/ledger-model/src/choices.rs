@@ -3,7 +3,7 @@
 //! depends on which seats are claimed.
 
 use super::counts::{Parts, on};
-use super::{Ask, Edition, Id, Model};
+use super::{Ask, Edition, Id, Model, RequestState, Seat};
 
 /// The licenses that the ledger has chosen for one lease.
 #[derive(Debug, Clone)]
@@ -58,6 +58,28 @@ impl Model {
                 set.iter().any(|it| it.id == *id && on(parts, *id) <= self.free_on(it, claims))
             })
         })
+    }
+
+    /// Returns where the ledger has moved a lease that could have stayed, if that is allowed: the
+    /// lease keeps its features, and the product's overdraft shrinks.
+    pub(super) fn out_of_overdraft(&self, ask: &Ask, seat: &Seat) -> Option<Parts> {
+        let with_state = |state| {
+            let mut model = self.clone();
+            model.get_mut(ask.id).unwrap().state = state;
+            model
+        };
+        let from = Some((seat.token, seat.parts[0].0));
+        let parts = with_state(RequestState::Open).fit(ask, &Parts::new(), from).ok()?;
+        let moved = with_state(RequestState::Live(Seat { parts: parts.clone(), ..seat.clone() }));
+        let overdraft = |model: &Self| {
+            let editions = model.editions(ask.product).into_iter();
+            editions.map(|it| model.taken(it.id, it.product).saturating_sub(it.seats)).sum::<u64>()
+        };
+        let features = |parts: &Parts| self.terms(self.current(parts[0].0)).features;
+        let is_allowed = overdraft(&moved) < overdraft(self)
+            && features(&parts) == features(&seat.parts)
+            && !self.is_frozen(ask.product);
+        is_allowed.then_some(parts)
     }
 
     /// Returns the most seats that may be claimed on each license for `waiters` and reservations,

@@ -349,6 +349,11 @@ impl Model {
                 Err(_) if why == "shares_missing" => return Said::Refused(why),
                 Err(_) => return Said::Refused("license_gone"),
             }
+        } else if self.chosen(&ask, Some(token)).is_some() {
+            match self.out_of_overdraft(&ask, &seat) {
+                Some(parts) => seat.parts = parts,
+                None => return Said::Refused("invalid_placement"),
+            }
         }
         seat.deadline = seat.deadline.max(self.clock + self.ttl(&ask));
         let deadline = seat.deadline;

@@ -70,14 +70,29 @@ impl Ledger {
         Search::new(self, pool, Need::of_lease(self, lease, demand)).for_move()
     }
 
+    /// Chooses among the licenses that serve a lease as its own do. The lease must not be counted.
+    /// It does not have to move, so it gets only what a new request would.
+    pub(crate) fn place_on_equal_licenses(
+        &self,
+        lease: &Lease,
+        demand: Demand<'_>,
+    ) -> Result<Placement, Refusal> {
+        let gone = Refusal::LicenseGone { deadline: lease.deadline };
+        let pool = self.index.pools.get(&demand.wanted.product).ok_or(gone)?;
+        let turn = Turn::of(demand.wanted, u64::MAX);
+        let search = Search::new(self, pool, Need::of_lease(self, lease, demand));
+        search.among_equals(lease).within_limits(&self.claims(pool, turn), turn, false)
+    }
+
     /// Returns the feature bits that a lease needs besides those of its request. A program that
     /// named none has read them from its grant.
     pub(crate) fn granted_bits(&self, lease: &Lease) -> u32 {
         if self.state.ranks() && lease.wanted.features == 0 { lease.grant.feature.map } else { 0 }
     }
 
-    /// Returns whether an extension moves a borrow to licenses that last longer.
-    pub(crate) fn moves_borrows(&self) -> bool {
+    /// Returns whether a lease moves although its licenses still cover it: a borrow to those that
+    /// last longer, and any other out of an overdraft.
+    pub(crate) fn moves_covered_leases(&self) -> bool {
         self.state.ranks()
     }
 

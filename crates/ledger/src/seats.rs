@@ -39,6 +39,7 @@ mod linger;
 mod maintenance;
 pub(crate) mod names;
 mod options;
+mod overdraft;
 mod overlap;
 pub(crate) mod payment;
 pub(crate) mod placement;

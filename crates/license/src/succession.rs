@@ -160,7 +160,7 @@ fn can_replace(new: &Terms, old: &Terms) -> bool {
 }
 
 /// Returns whether a seat of `new` runs every program that a seat of `old` does. The ledger moves
-/// borrows by this rule, so a change needs a feature level.
+/// leases by this rule, so a change needs a feature level.
 pub fn runs_as_much(new: &Terms, old: &Terms) -> bool {
     let (after, before) = (new.model(), old.model());
     old.feature.map & !new.feature.map == 0

@@ -2,6 +2,7 @@
 
 use license::product::LicenseId;
 use license::succession::runs_as_much;
+use license::terms::Terms;
 
 use super::rank::Preferences;
 use crate::auth::firm::Root;
@@ -99,11 +100,9 @@ impl<'a> Need<'a> {
         (_, part): Payer<'_>,
         to: LicenseId,
     ) -> bool {
-        let terms = |id| ledger.known_license(id).map(|it| it.current.license.terms());
-        let text = |id| terms(id).map(|it| &it.feature.text);
+        let text = |id| ledger.known_terms(id).map(|it| &it.feature.text);
         // A borrow's earlier proof stays valid, so the new license must count all that it allows.
-        let covers = |(id, _)| terms(to).zip(terms(id)).is_some_and(|it| runs_as_much(it.0, it.1));
-        if lease.is_borrowed() && !lease.parts().all(covers) {
+        if lease.is_borrowed() && !ledger.runs_all_of(to, lease) {
             return false;
         }
         // A program that named no features has read the text of its grant, or of a renewal.
@@ -117,5 +116,18 @@ impl<'a> Need<'a> {
             || keeps_unit && ledger.license_root(to) == self.root;
         // A lease of several seats or tokens may leave some where they are.
         keeps_text && keeps_proofs && (to != lease.charged || part.count() > 1)
+    }
+}
+
+impl Ledger {
+    /// Returns whether a license runs every program that a lease's present licenses do.
+    pub(super) fn runs_all_of(&self, id: LicenseId, lease: &Lease) -> bool {
+        let runs = |(new, old)| runs_as_much(new, old);
+        lease.parts().all(|it| self.known_terms(id).zip(self.known_terms(it.0)).is_some_and(runs))
+    }
+
+    /// Returns a license's terms, also after it was removed.
+    fn known_terms(&self, id: LicenseId) -> Option<&Terms> {
+        self.known_license(id).map(|it| it.current.license.terms())
     }
 }

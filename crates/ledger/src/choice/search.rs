@@ -8,7 +8,7 @@ use license::product::LicenseId;
 use license::terms::Feature;
 
 use super::need::Need;
-use super::rank::Ranked;
+use super::rank::{FirstUse, Ranked};
 use super::suits::keep_most_useful;
 use crate::auth::firm::Root;
 use crate::command::{Refusal, RuleRefusal};
@@ -18,6 +18,7 @@ use crate::seats::claims::Claims;
 use crate::seats::payment::Payer;
 use crate::seats::placement::{Placement, Stage};
 use crate::seats::pool::{Pool, Turn};
+use crate::seats::requests::Lease;
 use crate::view::Service;
 
 /// How often a search is repeated with the concessions of its last result.
@@ -60,6 +61,19 @@ impl<'a> Search<'a> {
         let denials = payers.iter().map(denial).collect();
         let ranked = ledger.ranked(&need.preferences, payers.iter().map(|it| it.0));
         Self { ledger, need, payers, denials, ranked }
+    }
+
+    /// Keeps the licenses that have a lease's features, run all that its own do, and cost nothing
+    /// besides a seat.
+    pub(super) fn among_equals(mut self, lease: &Lease) -> Self {
+        let ledger = self.ledger;
+        let features = |id| ledger.index.features.get(&id);
+        self.ranked.retain(|it| {
+            it.rank.first_use == FirstUse::default()
+                && features(it.id) == features(lease.charged)
+                && ledger.runs_all_of(it.id, lease)
+        });
+        self
     }
 
     /// Places a request beside `claims`, and within the policy's limits.

@@ -69,7 +69,7 @@ impl Ledger {
         staying_ms: Result<u64, Refusal>,
         entry: &mut Entry,
     ) -> Result<u64, Refusal> {
-        if !self.moves_borrows() {
+        if !self.moves_covered_leases() {
             return staying_ms;
         }
         let mut lasts_ms = 0;

@@ -271,8 +271,9 @@ impl Ledger {
         if idle_ms > 0 || lease.idle().is_some() {
             self.report_idle(body.lease, idle_ms, entry)?;
         }
-        if let Err(why) = covered {
-            self.move_to_other_licenses(body.lease, why, entry)?;
+        match covered {
+            Ok(()) => self.leave_overdraft(body.lease, entry),
+            Err(why) => self.move_to_other_licenses(body.lease, why, entry)?,
         }
         let needs_current_prices = |it: &WantedSeats| {
             it.payments.is_some()

@@ -204,7 +204,12 @@ impl Ledger {
 
     /// Returns the lease as a request, with the token pools that it may move to. It keeps its
     /// prices, and does not enter a pool that the policy denies to it.
-    fn with_offers(&self, lease: &Lease, subject: &Subject, borrow_ms: Option<u64>) -> WantedSeats {
+    pub(crate) fn with_offers(
+        &self,
+        lease: &Lease,
+        subject: &Subject,
+        borrow_ms: Option<u64>,
+    ) -> WantedSeats {
         let (payments, features) =
             (self.offers(&lease.wanted), lease.wanted.features | self.granted_bits(lease));
         let mut wanted = WantedSeats { payments, features, ..lease.wanted.clone() };

@@ -7,7 +7,7 @@ use ledger::level::Level;
 use ledger::name::Name;
 use ledger::policy::{Effect, Policy, Rule, RuleId, RuleLicenses};
 use ledger::usage::detail::{Detail, DetailedPage};
-use license::model::{Model, NamedUsers};
+use license::model::{Model, NamedUsers, Station};
 use license::product::{LicenseId, Version};
 use license::terms::{Counting, Terms};
 
@@ -510,6 +510,85 @@ fn one_licenses_overdraft_leaves_the_seats_of_another_free() {
     assert_eq!(cluster.cad().free, Some(2));
     cluster.launch(ask(2, "bob"), &[]);
     assert_eq!([1, 2].map(|lease| cluster.lease(lease).flags.overdraft), [true, false]);
+}
+
+/// Returns a site whose only license is overdrawn by two leases, and adds `bought`.
+fn overdrawn(counting: Counting, bought: Sold) -> Cluster {
+    let own = sold(1, 1, STANDARD).model(|it| it.overdraft = 9);
+    let by_user =
+        |it: &mut Model| it.station = (counting == Counting::PerStation).then_some(Station::User);
+    let mut cluster = site([own.with(|it| it.counting = counting).model(by_user)]);
+    for (lease, who) in [(1, "ann@a"), (2, "bob@b"), (3, "eve@e")] {
+        assert_eq!(cluster.launch(ask(lease, who), &[]), "1");
+    }
+    cluster.sell(bought.0);
+    cluster
+}
+
+impl Cluster {
+    fn licenses_after_renewing(&mut self, leases: impl IntoIterator<Item = u128>) -> Vec<String> {
+        let renew = |lease| {
+            assert_eq!(self.renew(lease), "ok");
+            self.licenses_of(lease)
+        };
+        leases.into_iter().map(renew).collect()
+    }
+}
+
+#[test]
+fn renewals_leave_an_overdraft_until_it_has_ended() {
+    for (bought, expected) in [
+        (sold(2, 9, STANDARD), ["2", "2", "1"]),
+        (sold(2, 1, STANDARD).model(|it| it.overdraft = 9), ["2", "1", "1"]),
+        (tokens(2, 5, &[("cad", 2)]), ["2", "2", "1"]),
+    ] {
+        let mut cluster = overdrawn(Counting::PerInstance, bought);
+        for _ in 0..2 {
+            assert_eq!(cluster.licenses_after_renewing(1..=3), expected);
+        }
+        assert!(!cluster.lease(2).flags.overdraft || expected[1] == "1");
+    }
+}
+
+#[test]
+fn a_renewal_leaves_an_overdraft_only_for_a_license_that_changes_and_costs_nothing() {
+    let other = || sold(2, 9, STANDARD);
+    for bought in [
+        sold(2, 9, PREMIUM),
+        other().named(9),
+        other().model(|it| it.trial = true).ends(9),
+        other().model(|it| it.usage_period_ms = Some(DAY)),
+        other().with(|it| it.version_max = Some(Version::parse("9").unwrap())),
+    ] {
+        let mut cluster = overdrawn(Counting::PerInstance, bought);
+        assert_eq!(cluster.licenses_after_renewing(1..=3), ["1"; 3]);
+    }
+}
+
+#[test]
+fn a_large_lease_leaves_as_much_of_an_overdraft_as_it_can() {
+    let mut cluster = site([sold(1, 2, STANDARD).model(|it| it.overdraft = 9)]);
+    cluster.launch(ask(1, "ann").count(5), &[]);
+    cluster.sell(sold(2, 2, STANDARD).0);
+    cluster.renew(1);
+    let split = cluster.ledger.evidence(LeaseId(1)).unwrap().split;
+    assert_eq!(Vec::from_iter(split.iter().map(|it| it.1)), [3, 2]);
+}
+
+#[test]
+fn leaving_an_overdraft_takes_no_seat_that_is_shared_claimed_or_reserved() {
+    let mut shared = overdrawn(Counting::PerStation, sold(2, 9, STANDARD));
+    assert_eq!(shared.launch(ask(4, "eve@e"), &[]), "1");
+    assert_eq!(shared.licenses_after_renewing([3, 4, 2]), ["1", "1", "2"]);
+
+    let mut claimed = overdrawn(Counting::PerInstance, sold(2, 1, STANDARD));
+    claimed.expect(ask(4, "joe").count(11).wait(), "queued");
+    assert_eq!(claimed.licenses_after_renewing(1..=3), ["1"; 3]);
+
+    let mut reserved = overdrawn(Counting::PerInstance, sold(2, 1, STANDARD));
+    reserved.reserve(1, &["mia"], Some((1, "ann")));
+    assert_eq!(reserved.licenses_after_renewing([1]), ["1"]);
+    assert_eq!(reserved.launch(ask(4, "mia"), &[]), "2");
 }
 
 #[test]
